@@ -89,10 +89,8 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	var failed error
 	s.locked(func() {
 		s.finish(l, result, err)
-		if l.awaited {
-			s.release(l.Token, l.ID)
-			s.wakeBy(uptime())
-		}
+		l.returned = true
+		s.releaseIfStopped(l)
 		s.wakeForReports()
 		if l.failed == nil || s.OnError == nil {
 			free()
@@ -131,7 +129,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 			// The handler has yielded to the drain, which is an orderly release too.
 			failure.ErrorClass = shutdownClass
 		}
-		failure.Token, failure.ExecutionId = l.Token, l.ID
+		failure.Token, failure.ExecutionId, failure.StillRuns = l.Token, l.ID, l.awaited
 		failure.StartedMs, failure.EndedMs = l.began.UnixMilli(), outcome.ended.UnixMilli()
 		if outcome.failure = failure; !failure.Snooze {
 			s.noteFailure(l, err)

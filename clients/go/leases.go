@@ -72,8 +72,9 @@ type lease struct {
 	stop  context.CancelCauseFunc
 	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
 	ended bool
-	// awaited means that the lease was abandoned, and that the cluster waits for its handler to return (rule W48).
-	awaited bool
+	// awaited means that the lease has ended, and that the cluster waits for its handler to return (rule W48). returned
+	// means that it has.
+	awaited, returned bool
 	// cancelled means that a caller has asked for the handler to stop, and interrupted that the grace period is over.
 	// In both cases, the lease stays open for the handler's cleanup.
 	cancelled, interrupted bool
@@ -207,10 +208,21 @@ func (s *session) dropLeases(cause error) (dropped bool) {
 func (s *session) forget(l *lease) {
 	if s.byID[l.ID] == l {
 		delete(s.byID, l.ID)
+		s.releaseIfStopped(l)
 		batch := s.batches[l.Token]
 		if batch.held--; batch.held == 0 && !batch.hasRelease() {
 			delete(s.batches, l.Token)
 		}
+	}
+}
+
+// releaseIfStopped tells the cluster that an awaited handler has returned. It waits until the lease's failure is
+// confirmed, because a Release that overtook it would undo the attempt.
+func (s *session) releaseIfStopped(l *lease) {
+	if l.awaited && l.returned && s.byID[l.ID] != l {
+		l.awaited = false
+		s.release(l.Token, l.ID)
+		s.wakeBy(uptime())
 	}
 }
 
@@ -280,6 +292,7 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 		l.stop(ErrCancelled)
 	case message.Reason == pb.CancelReason_CANCEL_REASON_RUN_TIMEOUT:
 		if s.abandon(l, ErrRunTimeout) {
+			l.awaited = message.AwaitsStop
 			s.noteFailure(l, ErrRunTimeout)
 		}
 	case message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED:
@@ -315,6 +328,7 @@ func (s *session) checkLeases(now time.Duration) {
 			continue
 		}
 		if l.timedOut() {
+			l.awaited = true
 			s.finish(l, encoded{}, ErrRunTimeout)
 			s.lingering[l] = now
 			continue

@@ -129,6 +129,14 @@ def test_a_run_timeout_ends_the_lease_and_notifies_the_worker(shared_cluster: Cl
     worker.hello("slow", queue)
     worker.credit(1)
     lease = worker.lease()
+    started = worker_pb2.LeasedExecutions(token=lease.token, execution_ids=lease.execution_ids)
+    worker.send(Message(started=worker_pb2.Started(leases=[started], started_ms=now_ms())))
+
+    def has_timed_out() -> bool:
+        worker.heartbeat(lease.token)
+        return bool(only_execution(shared_cluster, job_id).error)
+
+    until(has_timed_out, "a heartbeat has shown that it runs too long")
     cancel = worker.receive("cancel_execution").cancel_execution
     assert (cancel.execution_id, cancel.token) == (lease.execution_ids[0], lease.token)
     assert cancel.reason == worker_pb2.CANCEL_REASON_RUN_TIMEOUT

@@ -142,12 +142,36 @@ async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(s
         assert cluster.failures()[slow.id].error_class == "raftsched.RunTimeout"
 
 
-@rule("W48")
-async def test_a_replaced_execution_is_held_until_its_handler_has_stopped(start_cluster: StartCluster) -> None:
-    def released() -> set[int]:
-        leases = [lease for release in cluster.all_messages("release") for lease in release.leases]
-        return {execution for lease in leases for execution in lease.execution_ids}
+def released(cluster: WorkerCluster) -> set[int]:
+    leases = [lease for release in cluster.all_messages("release") for lease in release.leases]
+    return {execution for lease in leases for execution in lease.execution_ids}
 
+
+@rule("W30", "W48")
+async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_is_confirmed(
+    start_cluster: StartCluster,
+) -> None:
+    async with start_cluster() as cluster:
+        [stuck] = cluster.offer("hang", run_timeout_ms=500)
+        [late] = cluster.offer("linger", bytes(cluster.gate), run_timeout_ms=500)
+        await cluster.until(lambda: cluster.begins(stuck) and cluster.begins(late))
+        cluster.lease_only_at(None)
+        cluster.nodes[0].without_quorum = True
+        await cluster.until(lambda: len(cluster.failures()) == 2)
+        assert all(failure.still_runs for failure in cluster.failures().values())
+        cluster.gate.touch()
+        sent = len(cluster.all_messages("fail"))
+        await cluster.until(lambda: len(cluster.all_messages("fail")) > sent + 1)
+        assert not released(cluster)
+        cluster.nodes[0].without_quorum = False
+        await cluster.until(lambda: released(cluster))
+        await cluster.heartbeats(2)
+        assert (released(cluster), cluster.held_tokens) == ({late.id}, [stuck.token])
+
+
+@rule("W48")
+@pytest.mark.parametrize("reason", ["REPLACED", "RUN_TIMEOUT"])
+async def test_an_ended_lease_is_held_until_its_handler_has_stopped(start_cluster: StartCluster, reason: str) -> None:
     async with start_cluster() as cluster:
         [stuck] = cluster.offer("hang")
         await cluster.until(lambda: cluster.begins(stuck))
@@ -155,12 +179,12 @@ async def test_a_replaced_execution_is_held_until_its_handler_has_stopped(start_
         cluster.lease_only_at(None)
         # Each node that the worker is connected to sends the order.
         for entry in (stuck, stuck, polite):
-            cluster.cancel(entry, "REPLACED", awaits_stop=True)
+            cluster.cancel(entry, reason, awaits_stop=True)
             entry.state = "GONE"
-        await cluster.stopped(polite, "REPLACED")
-        await cluster.until(released)
+        await cluster.stopped(polite, reason)
+        await cluster.until(lambda: released(cluster))
         await cluster.heartbeats(2)
-        assert (released(), cluster.held_tokens, cluster.failures()) == ({polite.id}, [stuck.token], {})
+        assert (released(cluster), cluster.held_tokens, cluster.failures()) == ({polite.id}, [stuck.token], {})
 
 
 @rule("W17")

@@ -4,7 +4,6 @@ Unlike the cluster, the model stores nothing for a key. It finds the two places 
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, Execution, Job, key_of, ms
@@ -29,8 +28,8 @@ class JobKeys(Trees):
         return job.ancestors[-1].job if job.ancestors else job
 
     def running(self, *, besides: Execution | None = None) -> list[JobSpec]:
-        """A stopping handler counts only towards its concurrency key."""
-        return super().running(besides=besides) + [replace(one.spec, tenant="") for one in self.stopping]
+        """A stopping handler counts like a running one."""
+        return super().running(besides=besides) + [one.spec for one in self.stopping]
 
     def report(self, executions: list[Execution], outcome: str) -> None:
         super().report([one for one in executions if one not in self.stopping], outcome)
@@ -47,7 +46,7 @@ class JobKeys(Trees):
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         root = self.root_of(execution.job)
-        if execution.state == "RUNNING" and (root.spec.key or execution.spec.concurrency_key):
+        if execution.state == "RUNNING":
             self.stopping[execution] = root
         if root.spec.key and execution.family.unfinished:
             self._roots[execution] = root

@@ -355,7 +355,7 @@ type WorkerMessage_CancelAnswer struct {
 
 type WorkerMessage_Release struct {
 	// Releases leases whose handlers have not begun, when the worker drains or has more leases than it can run.
-	// It also responds to CancelExecution.awaits_stop.
+	// It also responds to CancelExecution.awaits_stop, and follows Failure.still_runs.
 	Release *Release `protobuf:"bytes,8,opt,name=release,proto3,oneof"`
 }
 
@@ -2248,7 +2248,11 @@ type Failure struct {
 	// Cannot be combined with `permanent`.
 	Snooze bool `protobuf:"varint,9,opt,name=snooze,proto3" json:"snooze,omitempty"`
 	// The classes that error_class derives from, nearest first: up to 15, of up to 200 characters.
-	ErrorBases    []string `protobuf:"bytes,10,rep,name=error_bases,json=errorBases,proto3" json:"error_bases,omitempty"`
+	ErrorBases []string `protobuf:"bytes,10,rep,name=error_bases,json=errorBases,proto3" json:"error_bases,omitempty"`
+	// The handler is past its run timeout, but has not stopped. From cluster level 6 on, it keeps its place in limits and
+	// keys. List the token in heartbeats, and send a Release once the handler has ended and this failure is confirmed.
+	// Since 0.6.0.
+	StillRuns     bool `protobuf:"varint,11,opt,name=still_runs,json=stillRuns,proto3" json:"still_runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2351,6 +2355,13 @@ func (x *Failure) GetErrorBases() []string {
 		return x.ErrorBases
 	}
 	return nil
+}
+
+func (x *Failure) GetStillRuns() bool {
+	if x != nil {
+		return x.StillRuns
+	}
+	return false
 }
 
 // The output or progress of one attempt. A cluster below level 3 ignores it. Since 0.3.0.
@@ -2583,7 +2594,7 @@ type CancelExecution struct {
 	// stop the handler. Both kinds of message may arrive more than once.
 	Question uint64       `protobuf:"varint,3,opt,name=question,proto3" json:"question,omitempty"`
 	Reason   CancelReason `protobuf:"varint,4,opt,name=reason,proto3,enum=raftsched.v1.CancelReason" json:"reason,omitempty"`
-	// The execution is cancelled, but keeps a job key or a concurrency key until its handler has stopped. List the token
+	// The lease has ended, but the handler keeps its place in limits and keys until it has stopped. List the token
 	// in heartbeats until then. Afterwards, send a Release if the reason calls for no other report. Since 0.5.0.
 	AwaitsStop    bool `protobuf:"varint,5,opt,name=awaits_stop,json=awaitsStop,proto3" json:"awaits_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3052,7 +3063,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\bfailures\x18\x02 \x03(\v2\x15.raftsched.v1.FailureR\bfailures\x12(\n" +
 	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\x12,\n" +
-	"\x12wants_dead_letters\x18\x04 \x01(\bR\x10wantsDeadLetters\"\xb0\x02\n" +
+	"\x12wants_dead_letters\x18\x04 \x01(\bR\x10wantsDeadLetters\"\xcf\x02\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x1d\n" +
@@ -3067,7 +3078,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x06snooze\x18\t \x01(\bR\x06snooze\x12\x1f\n" +
 	"\verror_bases\x18\n" +
 	" \x03(\tR\n" +
-	"errorBases\"\x91\x01\n" +
+	"errorBases\x12\x1d\n" +
+	"\n" +
+	"still_runs\x18\v \x01(\bR\tstillRuns\"\x91\x01\n" +
 	"\x04Note\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x16\n" +

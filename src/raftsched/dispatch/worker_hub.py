@@ -199,18 +199,18 @@ class WorkerHub:
 
 
 def _order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> None:
-    """Orders the worker to stop a handler, and to say when it has stopped if a key waits for that.
+    """Orders the worker to stop a handler, and to say when it has stopped if a key or a limit waits for that.
 
     A worker before 0.5.0 says so only after the reason REQUESTED, so it gets that reason for a job key. Its handlers
-    may rely on the reason REPLACED under an overlap policy, so then the node frees the concurrency key at once.
+    may rely on the reason REPLACED under an overlap policy, or on RUN_TIMEOUT, so then the node frees their places.
     """
     message = cancel_message(execution, ended.token, ended.reason)
     if execution in ended.awaited:
         if stream.uses_exchanges:
             message.cancel_execution.awaits_stop = True
-        elif ended.awaited[execution]:
+        elif ended.awaited[execution] and ended.reason != worker_pb2.CANCEL_REASON_RUN_TIMEOUT:
             message.cancel_execution.reason = worker_pb2.CANCEL_REASON_REQUESTED
-        elif ended.reason == worker_pb2.CANCEL_REASON_REPLACED:
+        elif ended.reason != worker_pb2.CANCEL_REASON_REQUESTED:
             stream.release(ended.token, execution)
     stream.send(message)
 

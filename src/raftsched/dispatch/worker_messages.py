@@ -209,7 +209,15 @@ def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | 
     """
     groups: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
-        shared = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
+        shared = (
+            one.token,
+            one.permanent,
+            one.retry_after_ms,
+            one.snooze,
+            one.still_runs,
+            one.error_class,
+            *one.error_bases[:],
+        )
         groups.setdefault(shared, {})[one.execution_id] = one
     if len(groups) > MAX_FAILED_BLOCKS or len(set().union(*groups.values())) < len(failures):
         return None
@@ -229,6 +237,7 @@ def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | 
             permanent=first.permanent,
             error_classes=_error_classes(first),
             retry_after_ms=first.retry_after_ms,
+            still_runs=first.still_runs,
         )
     return command
 
@@ -268,6 +277,7 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
             error_classes=_error_classes(failure),
             retry_after_ms=failure.retry_after_ms,
             snooze=failure.snooze,
+            still_runs=failure.still_runs,
         )
     return command, len(fail.failures)
 

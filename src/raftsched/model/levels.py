@@ -156,6 +156,10 @@ CIRCUITS = 6  # Failing handlers are paced, and a limit can have a circuit break
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
 FAIR_SHARES = 6  # Leases divide slot time instead of starts, and the executions of a concurrency key start in order.
 
+HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has made progress or run for long.
+PROVEN_TIMEOUTS = 6  # Run timeouts and `max_elapsed` apply only to attempts that are known to have begun.
+STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all limits and keys until it stops.
+
 
 def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""

@@ -113,9 +113,11 @@ MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
 
-# The leases that an execution may lose, for any reason, before it becomes a dead letter. From level 2 on, an execution
-# that crashes its workers becomes one after fewer; see suspicion.py.
+# The leases that an execution may lose before it becomes a dead letter, apart from those that losses.py excuses. From
+# level 2 on, an execution that crashes its workers becomes one after fewer; see suspicion.py.
 MAX_LOST_LEASES = 20
+# The same, including the excused ones. It ends a poison job whose progress always looks new, such as a timestamp.
+MAX_LOST_LEASES_IN_ALL = 250
 # An error message is read by people. A stack trace fits, but a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
 # The tail of an attempt's output that is kept: about a hundred lines.
@@ -188,7 +190,7 @@ WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100
 JOB_KEY_MAX_LENGTH = 200
-# How long a cancelled handler that does not stop keeps its job key and its concurrency key.
+# How long a cancelled or timed-out handler that does not stop keeps its place in limits and keys.
 STOP_WAIT_MAX_MS = 600_000
 MAX_DELAY_MAX_MS = 10 * YEAR_MS
 # A search for a job's unfinished executions scans at most this many of its newest executions.

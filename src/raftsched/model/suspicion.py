@@ -2,7 +2,7 @@
 
 A crashed worker cannot report the cause, so each crash raises the *suspicion* of all its executions. The higher an
 execution's suspicion, the fewer other suspects share a worker with it. Innocent executions finish along the way, and
-only the culprit crashes a worker while it runs alone.
+only the culprit crashes a worker while it runs alone. Progress or a long run starts the count again (losses.py).
 
 | consecutive crashes | the next attempt runs                         | group size, if 4,096 were leased |
 |---------------------|-----------------------------------------------|----------------------------------|

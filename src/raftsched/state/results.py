@@ -396,8 +396,8 @@ class LeaseEnded:
     token: int
     executions: Sequence[int]
     reason: int
-    # Those of `executions` that keep a key until the worker reports that their handlers have stopped, each with whether
-    # that includes a job key.
+    # Those of `executions` that keep a place until the worker reports that their handlers have stopped, each with
+    # whether that includes a job key.
     awaited: Mapping[int, bool] = field(default_factory=dict)
 
 

@@ -144,6 +144,7 @@ class Tables:
     replayable_keys: lmdb._Database
     execution_values: lmdb._Database
     share_accounts: lmdb._Database
+    losses: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -374,7 +374,7 @@ class Fail(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[Failure, _Mapping]]] = ..., notes: _Optional[_Iterable[_Union[Note, _Mapping]]] = ..., wants_dead_letters: bool = ...) -> None: ...
 
 class Failure(_message.Message):
-    __slots__ = ("token", "execution_id", "started_ms", "ended_ms", "error", "permanent", "error_class", "retry_after_ms", "snooze", "error_bases")
+    __slots__ = ("token", "execution_id", "started_ms", "ended_ms", "error", "permanent", "error_class", "retry_after_ms", "snooze", "error_bases", "still_runs")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -385,6 +385,7 @@ class Failure(_message.Message):
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     SNOOZE_FIELD_NUMBER: _ClassVar[int]
     ERROR_BASES_FIELD_NUMBER: _ClassVar[int]
+    STILL_RUNS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_id: int
     started_ms: int
@@ -395,7 +396,8 @@ class Failure(_message.Message):
     retry_after_ms: int
     snooze: bool
     error_bases: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ...) -> None: ...
+    still_runs: bool
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ..., still_runs: bool = ...) -> None: ...
 
 class Note(_message.Message):
     __slots__ = ("token", "execution_id", "output", "progress")

@@ -31,6 +31,7 @@ log goes to stderr.
 | compute | a number | yields to the event loop once, if there is one; then spins for that many ms without yielding |
 | block | a path | does not yield, and ignores being stopped, until the file exists |
 | hang | | waits forever without blocking others, and ignores being stopped |
+| linger | a path | like `hang`, but only until the file exists |
 | long | {"stops", "then"} | see below |
 | consume | bytes | copies its payload, destroys the original, and returns the copy; see below |
 | flow | {"script", "pad"} | runs a list of actions, and returns the strings that they have noted; see below |

@@ -179,6 +179,12 @@ func registerUnruly(w *raftsched.Worker) {
 	})
 	hang := func(context.Context, execution, struct{}) (any, error) { select {} }
 	handle(w, "hang", hang)
+	handle(w, "linger", func(_ context.Context, _ execution, path string) (any, error) {
+		for _, err := os.Stat(path); err != nil; _, err = os.Stat(path) {
+			time.Sleep(20 * time.Millisecond)
+		}
+		return nil, nil
+	})
 	handle(w, "consume", func(_ context.Context, _ execution, payload []byte) ([]byte, error) {
 		defer clear(payload[:cap(payload)])
 		return bytes.Clone(payload), nil

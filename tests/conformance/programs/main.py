@@ -171,6 +171,13 @@ async def hang(_context: Context, _payload: bytes) -> None:
 
 
 @handler
+async def linger(_context: Context, payload: bytes) -> None:
+    while not Path(payload.decode()).exists():  # noqa: ASYNC240 - an await here could be cancelled
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(0.02)
+
+
+@handler
 async def long(context: Context, _payload: bytes) -> int:
     order = context.json()
     stops = context.last_progress.value if context.last_progress else 0

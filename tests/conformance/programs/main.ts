@@ -206,6 +206,9 @@ function worker(): Worker {
     while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
   });
   handle("hang", bytes, () => new Promise(() => {}));
+  handle("linger", text, async (path) => {
+    while (!existsSync(path)) await sleep(20);
+  });
   handle("long", json<{ stops: number; then: string }>(), async ({ stops, then }, execution) => {
     const outlived = execution.lastProgress(json<number>()) ?? 0;
     if (outlived === stops) return outlived;

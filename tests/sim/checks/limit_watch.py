@@ -8,8 +8,9 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.limits import key_slot, slots_of, tenant_slot
-from raftsched.store import rows
+from raftsched.store import keys, rows
 from raftsched.store.executions import families
+from raftsched.store.jobs import key_holders
 from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation
 
@@ -92,6 +93,13 @@ class LimitWatch:
 
     def _may_borrow(self, context: ApplyContext, job: int, slot: int) -> bool:
         descendants = (execution for execution, ancestors in self._ancestors.items() if job in ancestors)
+        stopping = (context.executions.get(keys.pack_id(one.execution)) for one in key_holders.handlers(context.writer))
+        if context.level >= levels.LEVEL_6 and any(
+            slot in slots_of(context.catalog.profile(row[rows.EXECUTION_PROFILE]))
+            and job in _ancestors(context, rows.number_at(row, rows.EXECUTION_JOB))
+            for row in filter(None, stopping)
+        ):
+            return True
         return context.level >= levels.LEVEL_5 and any(slot in self._slots[one] for one in descendants)
 
     def rewound(self, by_ms: int) -> None:

@@ -7,9 +7,11 @@ from collections import Counter, defaultdict
 
 from raftsched.model import levels
 from raftsched.model.limits import MAX_LOST_LEASES
+from raftsched.model.losses import Losses
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.store import rows
+from raftsched.store import keys, rows
+from raftsched.store.executions import loss_rows
 from tests.sim.world.timeline import Violation
 
 _LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
@@ -29,6 +31,7 @@ class WorkerGroupWatch:
         self._accompanied: set[int] = set()
         # By execution: the sessions that expired while leasing it, since a worker last reported on it.
         self._crashes: Counter[int] = Counter()
+        self._losses: dict[int, Losses] = {}
 
     def changed(self, context: ApplyContext, execution: int, old: bytes, new: bytes) -> None:
         """Checks an execution's row that is about to change from `old` to `new`."""
@@ -62,6 +65,9 @@ class WorkerGroupWatch:
                 raise Violation(f"execution {execution} was leased to a worker of another namespace, {namespace}")
 
     def _lost(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
+        if (losses := loss_rows.get(context.writer, keys.pack_id(execution))) != self._losses.get(execution, Losses()):
+            # The attempt has made progress, or has run for long.
+            self._losses[execution], self._crashes[execution] = losses, 0
         self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms
         if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES:
             if execution in self._accompanied:

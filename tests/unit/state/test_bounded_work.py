@@ -110,6 +110,7 @@ def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node)
 def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
     _, blocks = lease_many(node, 2 * LEASED_COUNT, ttl_ms=3_600_000, run_timeout_ms=1_000)
     node.advance(1_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     written = ticks_until_quiet(node)
     assert len(written) > 2
     assert max(written) < MAX_ROWS

@@ -15,8 +15,10 @@ export interface Lease extends Outcome {
   ended: boolean;
   /** When the handler was stopped, by `nowMs`, or 0. A lease that is stopped and not ended is cleaning up at shutdown. */
   stoppedMs: number;
-  /** Whether the lease was abandoned, and the cluster waits for its handler to end (rule W48). It counts as held. */
+  /** Whether the lease has ended, and the cluster waits for its handler to end (rule W48). It counts as held. */
   isAwaited?: boolean;
+  /** Whether an awaited handler has ended. */
+  hasStopped?: boolean;
   /** The stream on which the Started message was sent, if it has been sent. */
   startedOver?: Stream;
   progress?: ProgressReport;

@@ -129,10 +129,7 @@ export class Leases {
       return false;
     }
     if (question) return true;
-    if (awaitsStop && !requested && !lease.ended) {
-      lease.isAwaited = true;
-      lease.batch.held++;
-    }
+    if (awaitsStop && !requested) this.#awaitStop(lease);
     if (requested) this.post({ kind: "stop", serial: lease.serial, reason: "CANCELLED" });
     else this.#abandon(lease, STOP_REASONS[reason] ?? "LEASE_LOST");
     return true;
@@ -226,6 +223,7 @@ export class Leases {
       const { batch, progress } = lease;
       const kind = batch.received.kind(lease.index);
       if (kind.runTimeoutMs && now - batch.receivedMs >= kind.runTimeoutMs && this.#stop(lease, "RUN_TIMEOUT")) {
+        this.#awaitStop(lease);
         this.#finish(lease, { failure: failureOf(new ExecutionStopped("RUN_TIMEOUT")) });
       }
       const ranMs = Date.now() - startedMsOf(lease);
@@ -306,9 +304,21 @@ export class Leases {
       this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
     this.#finish(lease, outcome);
     if (lease.isAwaited) {
-      batch.held--;
-      this.#release(lease);
+      lease.hasStopped = true;
+      if (this.#byId.get(lease.key) !== lease) this.#releaseAwaited(lease);
     }
+  }
+
+  #awaitStop(lease: Lease): void {
+    if (lease.ended) return;
+    lease.isAwaited = true;
+    lease.batch.held++;
+  }
+
+  /** Must wait until the lease's failure is confirmed, because a Release that overtook it would undo the attempt. */
+  #releaseAwaited(lease: Lease): void {
+    lease.batch.held--;
+    this.#release(lease);
   }
 
   /** Adds an attempt's outcome to the ack buffer, unless the lease has already ended. */
@@ -347,6 +357,7 @@ export class Leases {
   #forget(lease: Lease): void {
     if (this.#byId.get(lease.key) !== lease) return;
     this.#byId.delete(lease.key);
+    if (lease.hasStopped) this.#releaseAwaited(lease);
     lease.batch.held--;
   }
 

@@ -77,7 +77,7 @@ function writeCompleted({ token, states }: Lease["batch"], reports: Report[]): v
   });
 }
 
-function writeFailure({ batch, index, key, failure }: Report): void {
+function writeFailure({ batch, index, key, failure, isAwaited }: Report): void {
   const { field } = FailureSchema;
   const { error, errorClass = "", errorBases, permanent, snooze, retryAfterMs } = failure as FailureReport;
   writer.tag(field.token, WireType.Bit64).fixed64(batch.token);
@@ -88,6 +88,7 @@ function writeFailure({ batch, index, key, failure }: Report): void {
   writer.tag(field.permanent, WireType.Varint).varint(Number(permanent));
   writer.tag(field.snooze, WireType.Varint).varint(Number(snooze));
   writer.tag(field.retryAfterMs, WireType.Varint).varint(retryAfterMs);
+  if (isAwaited) writer.tag(field.stillRuns, WireType.Varint).varint(1);
   writer.string(field.error, error);
   writer.string(field.errorClass, errorClass);
   for (const base of errorBases) writer.string(field.errorBases, base);

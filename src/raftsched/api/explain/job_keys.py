@@ -29,10 +29,9 @@ def explain_job_ahead(ctx: ExplainContext, job: int, subject: str) -> list[Expla
         summary = f"waits for the unfinished descendants of job {ahead}, which has the same key"
         remedy = 'see what they are doing, or cancel them by a send with if_running="replace"'
         command = f"execution tree {families.get(ctx.view, family).execution}"
-    elif stopping := key_holders.handler_of(
-        ctx.view, next(key_holders.holders_below(ctx.view, root, key_holders.HANDLER), 0)
-    ):
-        summary = f"waits for the cancelled handler of execution {stopping.execution}, which holds its key, to stop"
+    elif execution := next(key_holders.holders_below(ctx.view, root, key_holders.HANDLER), 0):
+        stopping = next(key_holders.handlers_of(ctx.view, execution))
+        summary = f"waits for the handler of execution {execution}, which holds its key, to stop"
         remedy, command = f"wait, at most until {ctx.ahead(stopping.until_ms)}, or stop that worker", ""
     return [make_explanation("WAITS_FOR_KEY", f"{subject} {summary}", remedy, command, blocking_job_ids=[ahead])]
 

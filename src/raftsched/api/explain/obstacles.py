@@ -211,9 +211,6 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
     if _is_key_taken(ctx, profile):
         slot = key_slot(profile.concurrency_key)
         blockers, blocking = _describe_blockers(ctx, slot)
-        handlers = islice(key_holders.handlers(ctx.view), _MAX_BLOCKS)
-        if stopping := next((one for one in handlers if one.concurrency_key == profile.concurrency_key), None):
-            blockers += f"; the cancelled handler of execution {stopping.execution} has yet to stop"
         yield make_explanation(
             "CONCURRENCY_KEY_TAKEN",
             f"{subject} because the concurrency key {settings.concurrency_key} is taken:"
@@ -231,10 +228,18 @@ def _describe_blockers(ctx: ExplainContext, slot: int) -> tuple[str, dict[str, A
     """
     leased = dict(islice(_leased_under(ctx, slot), MAX_BLOCKING))
     if not leased:
-        return "", {}
+        return _describe_stopping(ctx, slot), {}
     jobs = list(dict.fromkeys(leased.values()))
     names = ctx.jobs(jobs, are_all=len(leased) < MAX_BLOCKING)
-    return f", held by {names}", {"blocking_execution_ids": list(leased), "blocking_job_ids": jobs}
+    phrase = f", held by {names}{_describe_stopping(ctx, slot)}"
+    return phrase, {"blocking_execution_ids": list(leased), "blocking_job_ids": jobs}
+
+
+def _describe_stopping(ctx: ExplainContext, slot: int) -> str:
+    for one in islice(key_holders.handlers(ctx.view), _MAX_BLOCKS):
+        if slot == key_slot(one.concurrency_key) or (one.profile and slot in slots_of(ctx.profile(one.profile))):
+            return f"; the timed-out or cancelled handler of execution {one.execution} has yet to stop"
+    return ""
 
 
 def _leased_under(ctx: ExplainContext, slot: int) -> Iterator[tuple[int, int]]:

@@ -11,7 +11,7 @@ import logging
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
@@ -22,6 +22,7 @@ from raftsched.client.messages.results import VALUE_TYPES, encoding_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.leases import HeldLeaseBlock
+from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger("raftsched.client.worker.outbox")
@@ -176,6 +177,7 @@ class AckBuffer:
             returns True, the flush is delayed, by up to `_MAX_LINGER_S`.
         is_idle: Whether no further result is expected. If so, and no message is in flight, a result is sent without the
             batching delay.
+        release: Sends a Release, for a stopping handler that has ended.
     """
 
     def __init__(
@@ -189,8 +191,10 @@ class AckBuffer:
         heartbeat_interval_s: float = 2.5,
         is_streaming: Callable[[int], bool] = lambda _count: False,
         is_idle: Callable[[], bool] = lambda: False,
+        release: Callable[[int, Sequence[int]], None] = lambda _token, _executions: None,
     ) -> None:
         self.counts = counts
+        self.stopping = StoppingHandlers(release)
         self.pending = 0
         self.unconfirmed = 0
         # Whether the batching delay is over, so that the buffered results and notes wait only for the owner's `flush`.
@@ -348,6 +352,7 @@ class AckBuffer:
             )
         if self._watched:
             self._end_watches(sent.message.fail, confirm)
+        self.stopping.confirmed(sent.message.fail)
         for block, count in sent.blocks:
             self._on_resolved(block, count)
         after_s = time.monotonic() - sent.sent_s
@@ -394,6 +399,7 @@ class AckBuffer:
         self._dirty.clear()
         self._failures.clear()
         self._watched.clear()
+        self.stopping.clear()
         self._ack_notes.clear()
         self._fail_notes.clear()
         self._sent.clear()
@@ -491,6 +497,7 @@ class AckBuffer:
                 _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze)
             )
             snoozed += report.snooze
+        self.stopping.flag(message.fail)
         message.fail.wants_dead_letters = sentry.is_active()
         message.fail.notes.extend(self._fail_notes)
         self._fail_notes.clear()

@@ -15,6 +15,7 @@ from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.worker.handlers import Handler
+from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import execution_pb2, worker_pb2
 
 logger = logging.getLogger(__name__)
@@ -22,6 +23,8 @@ logger = logging.getLogger(__name__)
 
 class ResultSink(Protocol):
     """Receives the results of a lease block's executions. `AckBuffer` implements it, and documents the methods."""
+
+    stopping: StoppingHandlers
 
     def succeeded(
         self, block: "HeldLeaseBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
@@ -75,8 +78,6 @@ class HeldLeaseBlock(LeaseBlock):
         self.next = 0
         # Indexes of the executions that will never start here: released, cancelled or duplicate ones.
         self.dropped: set[int] = set()
-        # By index: what the pool calls when a stopped handler has ended, if the cluster waits for that (rule W48).
-        self.on_stopped: dict[int, Callable[[], None]] = {}
         # The number of executions that the worker is still responsible for. An execution is resolved when the cluster
         # confirms its result, or when it is dropped or its lease is lost.
         self.unresolved = self.count

@@ -533,8 +533,7 @@ class RunnerPool:
                 self._release(runner, context, error)
             else:
                 _send_notes(runner, context)
-                if on_stopped := block.on_stopped.pop(index, None):
-                    on_stopped()
+                block.ack_buffer.stopping.ended(block.token, block.ids[index])
             if error is not None:
                 # Drop the error, because its traceback refers to this frame. The cycle would keep the handler's
                 # variables alive.
@@ -655,6 +654,7 @@ class RunnerPool:
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
+        block.ack_buffer.stopping.add(block.token, block.ids[index], is_awaited=False)
         # The cluster enforces the timeout too, in case this report does not reach it in time.
         _send_notes(runner, context, precedes_failure=True)
         block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))

@@ -9,7 +9,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
 
 from raftsched import system
 from raftsched.client.context import StopReason
@@ -124,6 +123,7 @@ class Session:
             on_ready=on_ready,
             counts=counts,
             is_streaming=pool.is_streaming,
+            release=self.release,
             is_idle=lambda: not pool.unfinished,
             heartbeat_interval_s=self.heartbeat_interval_s,
         )
@@ -152,7 +152,7 @@ class Session:
         return self._heartbeat_s + (retry_s if self._heartbeats else self.heartbeat_interval_s + self._renewal_s)
 
     def heartbeat(self, route: Route, *, draining: bool = False, arriving: Sequence[int] = ()) -> None:
-        """Sends a heartbeat that lists the fencing tokens of all current leases, and of the `arriving` ones."""
+        """Sends a heartbeat that lists the tokens of current and `arriving` leases, and of stopping handlers."""
         now_s = time.monotonic()
         # Forget heartbeats older than the TTL, because their acknowledgement could no longer renew the session.
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
@@ -162,7 +162,9 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
         message.heartbeat.draining = draining
-        message.heartbeat.held_tokens.extend([*self._leases.tokens(), *arriving])
+        message.heartbeat.held_tokens.extend(
+            sorted({*self._leases.tokens(), *self.ack_buffer.stopping.tokens(), *arriving})
+        )
         route.send(message)
 
     def renewed(self, route: Route, sequence: int) -> None:
@@ -282,7 +284,9 @@ class Session:
         continues, and the worker responds on `route`. Otherwise a running handler is stopped.
         """
         found = self._leases.find(cancel.token, cancel.execution_id)
-        if found is None:
+        if (cancel.token, cancel.execution_id) in self.ack_buffer.stopping:
+            begun = True
+        elif found is None:
             self._remember_early_cancel(cancel.token, cancel.execution_id)
             begun = False
             if cancel.awaits_stop:
@@ -303,9 +307,8 @@ class Session:
                 # After a requested cancellation the handler keeps its lease, and its outcome is still reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
                     if cancel.awaits_stop:
-                        block.on_stopped[index] = partial(self._release_stopped, block, index)
-                    else:
-                        self._forget(block, index)
+                        self.ack_buffer.stopping.add(cancel.token, cancel.execution_id, is_awaited=True)
+                    self._forget(block, index)
         if cancel.question:
             message = worker_pb2.WorkerMessage()
             message.cancel_answer.question = cancel.question
@@ -339,10 +342,6 @@ class Session:
         """Sends the results and releases that were waiting for a stream."""
         self.ack_buffer.route_gained()
         self._resend_releases(None)
-
-    def _release_stopped(self, block: HeldLeaseBlock, index: int) -> None:
-        self._leases.resolve(block, 1)
-        self.release(block.token, [block.ids[index]])
 
     def _forget(self, block: HeldLeaseBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""

@@ -959,7 +959,7 @@ class KeepNotes(_message.Message):
     def __init__(self, notes: _Optional[_Iterable[_Union[_worker_pb2.Note, _Mapping]]] = ...) -> None: ...
 
 class FailedBlock(_message.Message):
-    __slots__ = ("token", "executions", "started_ms", "ended_ms", "errors", "permanent", "error_classes", "retry_after_ms")
+    __slots__ = ("token", "executions", "started_ms", "ended_ms", "errors", "permanent", "error_classes", "retry_after_ms", "still_runs")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -968,6 +968,7 @@ class FailedBlock(_message.Message):
     PERMANENT_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASSES_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    STILL_RUNS_FIELD_NUMBER: _ClassVar[int]
     token: int
     executions: bytes
     started_ms: bytes
@@ -976,10 +977,11 @@ class FailedBlock(_message.Message):
     permanent: bool
     error_classes: _containers.RepeatedScalarFieldContainer[str]
     retry_after_ms: int
-    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    still_runs: bool
+    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., still_runs: bool = ...) -> None: ...
 
 class FailedExecution(_message.Message):
-    __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze")
+    __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze", "still_runs")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -989,6 +991,7 @@ class FailedExecution(_message.Message):
     ERROR_CLASSES_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     SNOOZE_FIELD_NUMBER: _ClassVar[int]
+    STILL_RUNS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution: int
     started_ms: int
@@ -998,7 +1001,8 @@ class FailedExecution(_message.Message):
     error_classes: _containers.RepeatedScalarFieldContainer[str]
     retry_after_ms: int
     snooze: bool
-    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ...) -> None: ...
+    still_runs: bool
+    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., still_runs: bool = ...) -> None: ...
 
 class Reclaim(_message.Message):
     __slots__ = ("limit", "age_ms", "executions", "request_id_age_ms", "audit_age_ms", "audit_records", "event_age_ms")

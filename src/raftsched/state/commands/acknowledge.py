@@ -57,7 +57,8 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         outlier_detection.note_successes(context, leased)
         failing_handlers.count_successes(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
-    holders.on_stale_reports(context, blocks, stale)
+    if stale:
+        holders.on_reports(context, blocks, leased, stale)
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 
@@ -97,7 +98,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
     )
     if leased:
         release(context, leased)
-    holders.on_stale_reports(context, command.blocks, stale)
+    holders.on_reports(context, command.blocks, leased, stale)
     return Acknowledged(stale)
 
 

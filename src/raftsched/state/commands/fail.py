@@ -25,6 +25,7 @@ from raftsched.state.rules.executions import (
     missing_handlers,
     reports,
     run_times,
+    stopping_handlers,
 )
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE, is_in
 from raftsched.state.rules.job_keys import holders
@@ -36,7 +37,7 @@ from raftsched.store.executions.batch import ExecutionBatch
 
 
 class _Report:
-    """The failures of a command as columns. All lists but `blocks` have an item for each reported execution."""
+    """The failures of a command as columns. All lists but those of blocks have an item for each reported execution."""
 
     def __init__(self, command: command_pb2.Fail) -> None:
         self.blocks: list[reports.ReportedLeaseBlock] = list(command.blocks)
@@ -45,6 +46,9 @@ class _Report:
         self.errors: list[bytes] = []
         self.details: list[failures.Failure] = []
         self.snoozes: list[bool] = []
+        self.still_runs: list[bool] = []
+        # Those of `blocks` whose handlers have ended.
+        self.ended_blocks: list[reports.ReportedLeaseBlock] = [one for one in command.blocks if not one.still_runs]
         for block in command.blocks:
             self.started_ms += id_columns.unpack_ids(block.started_ms)
             self.ended_ms += id_columns.unpack_ids(block.ended_ms)
@@ -52,6 +56,7 @@ class _Report:
             self.errors += similar_texts.Texts(block.errors).all(count)
             self.details += [_detail_of(block)] * count
             self.snoozes += [False] * count
+            self.still_runs += [block.still_runs] * count
         for one in command.failures:
             self.blocks.append(command_pb2.LeasedBlock(token=one.token, executions=keys.pack_id(one.execution)))
             self.started_ms.append(one.started_ms)
@@ -59,6 +64,9 @@ class _Report:
             self.errors.append(one.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode())
             self.details.append(_detail_of(one))
             self.snoozes.append(one.snooze)
+            self.still_runs.append(one.still_runs)
+            if not one.still_runs:
+                self.ended_blocks.append(self.blocks[-1])
 
 
 def _detail_of(reported: command_pb2.FailedExecution | command_pb2.FailedBlock) -> failures.Failure:
@@ -75,7 +83,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
         leased, positions = leased.where(is_kept), positions[is_kept]
     if leased:
         _end_attempts(context, leased, report, positions)
-    holders.on_stale_reports(context, report.blocks, stale)
+    holders.on_reports(context, report.ended_blocks, leased, stale)
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 
@@ -85,6 +93,8 @@ def _have_failed_already(found: ExecutionBatch) -> Mask:
 
 
 def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:
+    if any(report.still_runs):
+        stopping_handlers.add(context, leased.where(np.array(report.still_runs)[positions]).items())
     started_ms, ended_ms = run_times.bounded_each(
         context, leased["leased_ms"], arrays.ints(report.started_ms)[positions], arrays.ints(report.ended_ms)[positions]
     )

@@ -2,20 +2,24 @@
 
 from dataclasses import replace
 
+import numpy as np
+
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
 from raftsched.state.rules.executions import (
     batch_failures,
     failures,
     lease_blocks,
+    stopping_handlers,
 )
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2
 
-# The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
+# The delay before a run timeout is checked again, if it was deferred for lack of proof.
 RECHECK_MS = 500
 # Workers enforce run timeouts themselves, and the cluster does so only if no report has come this long afterwards. The
 # delay covers an outcome from just before the timeout that the worker and its node are still batching.
@@ -40,20 +44,19 @@ def expire(context: ApplyContext, key: bytes) -> None:
         for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True)
         if context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).run_timeout_ms == timeout_ms
     ]
-    if not over:
-        return
-    is_silent = context.level >= levels.SILENT_WORKER_TIMEOUTS and context.sessions[session].renewed_ms < time_ms
-    if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
-        # The worker has sent no heartbeat since the timeout expired, and the timeout would rule out a retry. Another
-        # job may have crashed the worker, so the decision is deferred. If a heartbeat arrives, the attempt really ran
-        # too long. If the session expires, the executions only lose their lease.
+    proven = _proven(context, context.sessions[session], over, timeout_ms, time_ms)
+    if len(proven) < len(over):
         _defer_timeout(context, session, token, value)
+    if not (over := proven):
         return
+    awaited = stopping_handlers.add(context, over) if context.level >= levels.STOPPING_HANDLERS else {}
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
     if context.level >= levels.EXECUTION_BLOCKS:
         ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
+        if context.level >= levels.PROVEN_TIMEOUTS:
+            ended = ended.changed(ended_ms=np.maximum(ended["started_ms"] + timeout_ms, time_ms))
         batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
         # Few rows are written for a whole lease block, but each execution counts against the command's budget.
         context.writer.written_rows += len(over)
@@ -62,7 +65,38 @@ def expire(context: ApplyContext, key: bytes) -> None:
             started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
             failures.fail(context, execution_key, execution_row, replace(failure, started_ms=started_ms))
     executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
-    context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
+    reason = worker_pb2.CANCEL_REASON_RUN_TIMEOUT
+    context.effects.leases_ended.append(LeaseEnded(session, token, executions, reason, awaited))
+
+
+def _proven(
+    context: ApplyContext, session: rows.SessionRow, over: list[tuple[bytes, bytes]], timeout_ms: int, time_ms: int
+) -> list[tuple[bytes, bytes]]:
+    """Returns those executions, as (key, row), that a heartbeat shows to have run too long.
+
+    The others may never have arrived, or their worker may have died in time. They then only lose their lease. Below
+    level 6, only a timeout that rules out a retry needs a heartbeat, and any heartbeat after `time_ms` will do.
+    """
+    is_silent = context.level >= levels.SILENT_WORKER_TIMEOUTS and session.renewed_ms < time_ms
+    if context.level < levels.PROVEN_TIMEOUTS:
+        return [] if is_silent and any(failures.may_end_by_timeout(context, row) for _, row in over) else over
+    proven = (
+        [] if is_silent else [one for one in over if _began_by_ms(session, one[1]) + timeout_ms <= session.renewed_ms]
+    )
+    # Reading the others counts against the command's budget.
+    context.writer.written_rows += len(over) - len(proven)
+    return proven
+
+
+def _began_by_ms(session: rows.SessionRow, execution_row: bytes) -> int:
+    """Returns the time from which the cluster counts the attempt's run timeout.
+
+    Without a Started report, that is one TTL after the lease. Heartbeats revoke a lease that has not arrived by then.
+    """
+    row = rows.ExecutionRow.unpack(execution_row)
+    if row.status == ExecutionState.RUNNING:
+        return max(row.leased_ms, row.started_ms)
+    return row.leased_ms + session.ttl_ms
 
 
 def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:

@@ -19,6 +19,7 @@ from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import (
     failures,
+    healthy_runs,
     lease_blocks,
     missing_handlers,
     namespace_lanes,
@@ -198,6 +199,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             leased_before_ms = context.now_ms - command.grant_timeout_ms
             _revoke_unlisted(context, renewal, leased_before_ms, budget, crashed_with)
             holders.on_heartbeat(context, renewal.session, renewal.held_tokens, leased_before_ms, budget)
+            healthy_runs.on_heartbeat(context, renewal.session)
     return Renewed(lost)
 
 

@@ -93,6 +93,8 @@ def apply_sweep(context: ApplyContext, command: command_pb2.Sweep) -> Reclaimed:
     if marks.position is None and marks.is_empty and not marks.is_swept:
         marks.set_swept()
         marks.move_to(_beginning(context, 0))
+        # A stopping handler may outlast its execution. One that is added during the sweep marks its own profile.
+        marks.keep_profiles(context.limits.stopping_profiles)
     while marks.position is not None and work.work_left > 0:
         marks.move_to(_advance(context, marks.position, work))
     if marks.position is None:

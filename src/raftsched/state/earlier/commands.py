@@ -127,6 +127,8 @@ def _decode(level: int, data: bytes) -> Command:
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():
         if put.circuit_breaker:
             put.circuit_breaker = False
+    if level < levels.STOPPING_HANDLERS:
+        _clear_still_runs(command)
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
         command.tick.grace_ms = 0
     if level < levels.JOURNALS and command.check_wait.other_signals:
@@ -170,6 +172,11 @@ def _clear_placement(command: Command) -> None:
         command.lease_many.ClearField(field)
     if command.name_handlers.HasField("slot_pool"):
         command.name_handlers.ClearField("slot_pool")
+
+
+def _clear_still_runs(command: Command) -> None:
+    for failed in (*command.fail.blocks, *command.fail.failures):
+        failed.ClearField("still_runs")
 
 
 def _clear_puts_and_reads(command: Command) -> None:

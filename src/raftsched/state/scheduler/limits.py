@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import copy
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import filterfalse
 from operator import invert
@@ -101,7 +101,7 @@ class Limits:
     a Release command refunds to them, and the start and end of each lease change the counts.
 
     Invariant: `_leased` equals the totals over all stored leases, whether or not a slot has a limit. Tenants are the
-    exception until `_counts_tenants` is set. A concurrency key's count also includes `_stopping`.
+    exception until `_counts_tenants` is set. The counts also include the stopping handlers.
     """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
@@ -136,18 +136,18 @@ class Limits:
         # Every execution of a lease may have a different tenant, which makes counting them costly. Tenants are
         # therefore counted only once any tenant has a limit.
         self._counts_tenants = bool(self.tenants or self.default)
+        # By profile: the number of stopping handlers (rules/executions/stopping_handlers.py). Holds no zeros.
+        self.stopping_profiles: dict[int, int] = {}
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
-        # By slot of a concurrency key: the number of cancelled handlers that have not stopped yet. Holds no zeros.
+        # The stopping handlers by slot of their queue, or for those from level 5 of their key. Holds no zeros.
         self._stopping: dict[int, int] = {}
-        for handler in key_holders.handlers(writer):
-            if handler.concurrency_key:
-                self.count_stopping(handler.concurrency_key, 1)
+        self.count_stopping(list(key_holders.handlers(writer)), 1)
 
     def _blocks(self) -> Iterator[ProfileColumns]:
-        """Yields the profiles of the executions of each stored lease."""
-        for _, value in self._writer.cursor(self._writer.tables.leases):
-            counts = rows.LeaseRow.unpack(value).profiles
+        """Yields the profiles of the executions of each stored lease, and those of the stopping handlers."""
+        leases = (rows.LeaseRow.unpack(value).profiles for _, value in self._writer.cursor(self._writer.tables.leases))
+        for counts in filter(None, (*leases, self.stopping_profiles)):
             yield self._catalog.columns(arrays.ints(list(counts)).repeat(list(counts.values())))
 
     def __len__(self) -> int:
@@ -257,8 +257,12 @@ class Limits:
         return self.circuits.add_tokens({slot: -sign * len(own) for slot, own in found}, now_ms)
 
     def leased(self, slot: int) -> int:
-        """Returns the number of LEASED and RUNNING executions. Tenants are counted only once any tenant has a limit."""
+        """Counts leased executions and stopping handlers. Tenants are counted only once any tenant has a limit."""
         return self._leased.get(slot, 0)
+
+    def leased_from(self, queue: int) -> int:
+        """Returns the number of the queue's LEASED and RUNNING executions. Any thread may call it."""
+        return max(0, self.leased(_QUEUE | queue) - self._stopping.get(_QUEUE | queue, 0))
 
     def full_slots(self, profile: Profile) -> set[int]:
         """Returns the slots of the concurrency limits that admit no further execution with this profile."""
@@ -384,12 +388,22 @@ class Limits:
             eased += filterfalse(self.tenant_buckets.empty.__contains__, self._under_default(slots, self.default))
         return eased
 
-    def count_stopping(self, concurrency_key: int, change: int) -> int:
-        """Counts a cancelled handler against its concurrency key, or with -1 its end. Returns the key's slot."""
-        slot = key_slot(concurrency_key)
-        add_count(self._stopping, slot, change)
-        add_count(self._leased, slot, change)
-        return slot
+    def count_stopping(self, handlers: Sequence[key_holders.StoppingHandler], change: int) -> list[int]:
+        """Counts stopping handlers like leases, or with -1 their ends, for which it returns what `release` does."""
+        slots = [key_slot(one.concurrency_key) for one in handlers if one.concurrency_key and not one.profile]
+        for slot in slots:
+            add_count(self._stopping, slot, change)
+            add_count(self._leased, slot, change)
+        if profiles := [one.profile for one in handlers if one.profile]:
+            for profile in profiles:
+                add_count(self.stopping_profiles, profile, change)
+            columns = self._catalog.columns(arrays.ints(profiles))
+            for traits, count in columns.counts.items():
+                add_count(self._stopping, _QUEUE | traits.queue, change * count)
+            if change < 0:
+                return slots + self.release(columns)
+            self._count(self._by_slot(columns), 1)
+        return slots
 
     def refund(self, profiles: ProfileColumns, now_ms: int) -> list[int]:
         """Returns the tokens of unstarted executions to their buckets, up to the burst. Returns the buckets' slots."""

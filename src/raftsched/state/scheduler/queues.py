@@ -11,7 +11,7 @@ from raftsched.model import levels
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.profile_columns import Traits
-from raftsched.state.scheduler.limits import Limits, queue_slot
+from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queue_meters import Flow, Rates, ReadyAges
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
@@ -123,7 +123,7 @@ class Queues:
         return QueueStats(
             name,
             ages.count if ages is not None else 0,
-            self.limits.leased(queue_slot(self._numbers.get(name, 0))),
+            self.limits.leased_from(self._numbers.get(name, 0)),
             self.worker_groups.count(name),
             max(0, now_ms - since_ms) if since_ms else 0,
             self.pauses.get(name),

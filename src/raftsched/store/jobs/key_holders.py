@@ -1,12 +1,15 @@
-"""The table `key_holders`: work that still holds a job key or a concurrency key after its execution has ended.
+"""The table `key_holders`: work that still holds a key, or a place in a limit, after its lease has ended.
 
-A *holder* is a cancelled handler that has not stopped yet, or the family of an ended parent with unfinished children.
-From level 5 on; state/rules/job_keys/holders.py has the rules. The first byte of a key is its kind:
+A *holder* is a cancelled or timed-out handler that has not stopped yet, or the family of an ended parent with
+unfinished children. From level 5 on; state/rules/job_keys/holders.py has the rules. A key begins with its kind:
 
-    HANDLER, execution u64 -> StoppingHandler
+    HANDLER, attempt -> StoppingHandler
     FAMILY, family u64 -> Root
-    BY_SESSION, session u64, execution u64 -> empty
+    BY_SESSION, session u64, attempt -> empty
     BY_KEY, Root, the key of the holder's own row -> empty
+
+An attempt is (execution u64, token u64), since several attempts of one execution may have timed out. A handler from
+level 5 has no token there, and no profile at the end of its value.
 """
 
 import struct
@@ -21,6 +24,8 @@ from raftsched.store.writer import Writer
 
 HANDLER, FAMILY, BY_SESSION, BY_KEY = b"H", b"F", b"S", b"K"
 _HANDLER = struct.Struct(">QQQQQI")
+_PROFILE = struct.Struct(">I")
+_ROOT_BYTES = key_rows.DIGEST_BYTES + keys.ID_BYTES
 
 # The job with a job key at the top of a tree, as its key's digest and then its id. Empty if the tree has no job key.
 Root = bytes
@@ -31,20 +36,26 @@ class StoppingHandler(NamedTuple):
     session: int
     token: int
     leased_ms: int
-    # When the keys are freed even if the handler still runs.
+    # When its places are freed even if the handler still runs.
     until_ms: int
     # An interned id; 0 for none.
     concurrency_key: int
     root: Root
+    # The profile whose limits it counts against. With 0, it counts only against `concurrency_key`.
+    profile: int
 
     @classmethod
     def unpack(cls, value: bytes) -> "StoppingHandler":
-        return cls._make((*_HANDLER.unpack_from(value), value[_HANDLER.size :]))
+        tail = value[_HANDLER.size :]
+        root = tail[:_ROOT_BYTES] if len(tail) >= _ROOT_BYTES else b""
+        return cls._make((*_HANDLER.unpack_from(value), root, int.from_bytes(tail[len(root) :])))
 
     def rows(self) -> dict[bytes, bytes]:
-        own = HANDLER + keys.pack_id(self.execution)
-        found = {own: _HANDLER.pack(*self[:-1]) + self.root}
-        found[BY_SESSION + keys.pack_id(self.session) + keys.pack_id(self.execution)] = b""
+        attempt, value = keys.pack_id(self.execution), _HANDLER.pack(*self[:-2]) + self.root
+        if self.profile:
+            attempt, value = attempt + keys.pack_id(self.token), value + _PROFILE.pack(self.profile)
+        own = HANDLER + attempt
+        found = {own: value, BY_SESSION + keys.pack_id(self.session) + attempt: b""}
         return found | ({BY_KEY + self.root + own: b""} if self.root else {})
 
 
@@ -58,15 +69,16 @@ def put(writer: Writer, rows: dict[bytes, bytes]) -> None:
         writer.put(writer.tables.key_holders, key, value)
 
 
-def handler_of(reads: Reads, execution: int) -> StoppingHandler | None:
-    value = reads.get(reads.tables.key_holders, HANDLER + keys.pack_id(execution))
-    return StoppingHandler.unpack(value) if value else None
+def handlers_of(reads: Reads, execution: int) -> Iterator[StoppingHandler]:
+    """Returns the stopping handlers of one execution, oldest first."""
+    return (StoppingHandler.unpack(value) for _, value in _rows_under(reads, HANDLER + keys.pack_id(execution)))
 
 
 def handlers(reads: Reads, session: int = 0) -> Iterator[StoppingHandler]:
     """Returns the stopping handlers of one session, or of all."""
-    executions = _ids_under(reads, BY_SESSION + keys.pack_id(session) if session else HANDLER)
-    return filter(None, (handler_of(reads, execution) for execution in executions))
+    attempts = _rows_under(reads, BY_SESSION + keys.pack_id(session) if session else HANDLER)
+    values = (reads.get(reads.tables.key_holders, HANDLER + attempt) for attempt, _ in attempts)
+    return map(StoppingHandler.unpack, filter(None, values))
 
 
 def held_by(reads: Reads, family: int) -> Root:
@@ -75,15 +87,16 @@ def held_by(reads: Reads, family: int) -> Root:
 
 def holders_below(reads: Reads, root: Root, kind: bytes) -> Iterator[int]:
     """Returns the ids of a tree's holders of the kind HANDLER or FAMILY."""
-    return _ids_under(reads, BY_KEY + root + kind)
+    return (keys.unpack_id(rest[: keys.ID_BYTES]) for rest, _ in _rows_under(reads, BY_KEY + root + kind))
 
 
-def _ids_under(reads: Reads, prefix: bytes) -> Iterator[int]:
+def _rows_under(reads: Reads, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the rest of each key that has this prefix, with its value."""
     cursor = reads.cursor(reads.tables.key_holders)
-    for key in cursor.iternext(values=False) if cursor.set_range(prefix) else ():
+    for key, value in cursor.iternext() if cursor.set_range(prefix) else ():
         if not key.startswith(prefix):
             return
-        yield keys.unpack_id(key[-keys.ID_BYTES :])
+        yield key.removeprefix(prefix), value
 
 
 def root_of(reads: Reads, job: int) -> Root:

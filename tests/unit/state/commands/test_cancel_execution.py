@@ -137,6 +137,7 @@ def test_the_run_timeout_cancels_an_execution_that_does_not_stop(node: Node) -> 
     session = node.open_session(ttl_ms=60_000)
     asked_to_stop(node, session, run_timeout_ms=30_000)
     node.advance(30_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
     assert node.state_of(1) == CANCELLED
     assert [ended.reason for ended in node.effects.leases_ended] == [worker_pb2.CANCEL_REASON_RUN_TIMEOUT]

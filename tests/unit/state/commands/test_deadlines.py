@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
-from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, START_MS, SUCCEEDED, Node
+from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, RUNNING, START_MS, SUCCEEDED, Node
 
 
 def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -> None:
@@ -16,16 +16,18 @@ def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -
     node.start(leased.token, [1], started_ms=START_MS + 5)
     assert node.machine.next_deadline_ms() == START_MS + 30_000 + REPORT_GRACE_MS
     node.now_ms = START_MS + 29_999 + REPORT_GRACE_MS
+    node.confirm_running()
     node.tick()
-    assert node.state_of(2) == LEASED
+    assert node.state_of(2) == RUNNING
     node.advance(1)
+    node.confirm_running()
     node.tick()
     assert node.effects.leases_ended == [
-        LeaseEnded(session, leased.token, [1, 2], worker_pb2.CANCEL_REASON_RUN_TIMEOUT)
+        LeaseEnded(session, leased.token, [1, 2], worker_pb2.CANCEL_REASON_RUN_TIMEOUT, {1: False, 2: False})
     ]
     first, second = node.execution(1), node.execution(2)
     assert (first.status, first.failures, first.error) == (FAILED, 1, "run timeout of 30000 ms exceeded")
-    assert (first.started_ms, first.ended_ms) == (START_MS + 5, START_MS + 30_000)
+    assert (first.started_ms, first.ended_ms) == (START_MS + 5, START_MS + 30_005)
     assert second.status == FAILED
     assert node.ack(leased.token, [1, 2]) == [1, 2]
 
@@ -33,7 +35,7 @@ def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -
 def test_a_run_timeout_of_the_last_attempt_ends_in_the_dead_letters(node: Node) -> None:
     node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
     node.advance(30_000 + REPORT_GRACE_MS)
-    node.renew(node.execution(1).session, node.execution(1).token)
+    node.confirm_running()
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
 
@@ -43,6 +45,7 @@ def test_an_execution_acknowledged_in_time_does_not_time_out(node: Node) -> None
     leased = node.run(session, 3, run_timeout_ms=30_000)
     node.ack(leased.token, [1, 2])
     node.advance(30_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
     assert [node.state_of(number) for number in (1, 2, 3)] == [SUCCEEDED, SUCCEEDED, FAILED]
 
@@ -122,11 +125,13 @@ def test_timeouts_of_one_block_end_each_at_its_own_time(node: Node) -> None:
     node.fire()
     assert len(node.lease(session).executions) == 6
     node.advance(10_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
-    assert sorted(node.state_of(number) for number in range(1, 7)) == [LEASED] * 4 + [FAILED] * 2
+    assert sorted(node.state_of(number) for number in range(1, 7)) == [RUNNING] * 4 + [FAILED] * 2
     node.advance(10_000)
+    node.confirm_running()
     node.tick()
-    assert sorted(node.state_of(number) for number in range(1, 7)) == [LEASED] * 2 + [FAILED] * 4
+    assert sorted(node.state_of(number) for number in range(1, 7)) == [RUNNING] * 2 + [FAILED] * 4
 
 
 def test_a_tick_with_nothing_to_do_changes_nothing(node: Node) -> None:

@@ -25,7 +25,6 @@ from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import (
     CANCELLED,
     FAILED,
-    LEASED,
     QUEUE,
     RUNNING,
     START_MS,
@@ -353,8 +352,9 @@ def test_each_block_has_deadlines_for_its_own_run_timeouts(node: Node) -> None:
     assert timeouts == {1_000: first.token, 2_000: first.token, 3_000: third.token}
     assert sum(kind == keys.RUN_TIMEOUT for kind, *_ in deadlines) == 3
     node.advance(2_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
-    assert [*map(node.state_of, range(1, 7))] == [FAILED, LEASED, LEASED, FAILED, LEASED, LEASED]
+    assert [*map(node.state_of, range(1, 7))] == [FAILED, RUNNING, RUNNING, FAILED, RUNNING, RUNNING]
 
 
 @pytest.mark.parametrize(

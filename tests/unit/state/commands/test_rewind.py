@@ -24,7 +24,15 @@ from raftsched.store.meta import rewind_rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.dispatch.support import ManualClock
 from tests.unit.state.support.firing_paths import on_both_paths
-from tests.unit.state.support.machines import FAILED, LEASED, MINUTE_MS, START_MS, Node, create_command, replayed
+from tests.unit.state.support.machines import (
+    FAILED,
+    MINUTE_MS,
+    RUNNING,
+    START_MS,
+    Node,
+    create_command,
+    replayed,
+)
 from tests.unit.state.support.workers import open_with
 
 pytestmark = on_both_paths
@@ -173,7 +181,9 @@ def test_backoffs_run_timeouts_sessions_and_claims_end_on_time(node: Node, ahead
     node.advance(ahead_ms)
     node.do(command_pb2.LeaderStarted(session_grace_ms=2_000))
     session = node.open_session(ttl_ms=10_000)
+    silent = node.open_session(ttl_ms=10_000)
     leased = node.run(session, 2, run_timeout_ms=5_000)
+    node.confirm_running()
     claim = command_pb2.ClaimKey(namespace="default", key="k", execution=2, token=leased.token, keep_ms=MINUTE_MS)
     node.do(claim)
     node.do(command_pb2.CompleteKey(namespace="default", key="k", token=leased.token))
@@ -183,10 +193,11 @@ def test_backoffs_run_timeouts_sessions_and_claims_end_on_time(node: Node, ahead
     assert node.execution(1).changed_ms == START_MS + 1_000
     assert node.want(KeyClaimed, claim) == KeyClaimed(False, True, b"", leased.token, START_MS + MINUTE_MS)
     over_ms = 5_000 + REPORT_GRACE_MS
-    for at_ms, state, is_open in ((over_ms - 1, LEASED, True), (over_ms, FAILED, True), (10_000, FAILED, False)):
+    for at_ms, state, is_open in ((over_ms - 1, RUNNING, True), (over_ms, FAILED, True), (10_000, FAILED, False)):
         node.now_ms = START_MS + at_ms
+        node.renew(session, leased.token)
         node.tick()
-        assert (node.state_of(2), session in node.machine.sessions) == (state, is_open)
+        assert (node.state_of(2), silent in node.machine.sessions) == (state, is_open)
 
 
 def test_a_rate_neither_stalls_nor_gives_an_extra_burst(node: Node) -> None:
@@ -224,13 +235,13 @@ def test_a_once_throttled_worker_group_leases_the_same_with_and_without_a_restar
 
 def test_a_run_timeout_deferred_by_the_wrong_clock_expires_on_time(node: Node) -> None:
     session = node.open_session(ttl_ms=DAY_MS)
-    leased = node.run(session, run_timeout_ms=5_000, max_attempts=1)
+    node.run(session, run_timeout_ms=5_000, max_attempts=1)
     node.advance(HOUR_MS)
     node.tick()
     node.rewind(HOUR_MS)
     sweep(node)
     node.advance(5_000 + REPORT_GRACE_MS)
-    node.renew(session, leased.token)
+    node.confirm_running()
     node.tick()
     assert node.machine.counters.dead_letters == 1
 

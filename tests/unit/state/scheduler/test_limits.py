@@ -75,9 +75,11 @@ def test_every_way_that_a_lease_ends_frees_capacity(node: Node, scope: int) -> N
     leased = one()
     assert leased.jobs[0] == jobs[3]
     node.do(cancel_command(leased.jobs[0], {leased.executions[0]: leased.token}))
-    one()
+    leased = one()
     node.advance(1_001 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
+    node.release(leased.token, leased.executions)
     one()
     node.do(command_pb2.CloseSession(session=session))
     session = node.open_session()

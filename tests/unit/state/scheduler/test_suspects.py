@@ -77,14 +77,14 @@ def test_no_other_execution_is_blamed_when_the_culprit_times_out_first(node: Nod
 @pytest.mark.parametrize("rewinds", [False, True])
 def test_a_last_attempt_times_out_once_its_worker_proves_alive(node: Node, rewinds: bool) -> None:
     session = node.open_session()
-    leased = node.run(session, 2, run_timeout_ms=2_000, max_attempts=1)
+    node.run(session, 2, run_timeout_ms=2_000, max_attempts=1)
     node.advance(2_000)
     node.tick()
     assert node.state_of(1) == LEASED
     if rewinds:
         node.rewind(3_600_000)
         node.tick()
-    node.renew(session, leased.token)
+    node.confirm_running()
     node.advance(500)
     node.tick()
     assert (node.state_of(1), node.execution(1).error) == (DEAD_LETTER, "run timeout of 2000 ms exceeded")

@@ -60,7 +60,9 @@ def _id(key: bytes) -> int:
 def _profiles_of_occurrences(table: Table) -> set[int]:
     backfills = (value for key, value in table("backfills") if key <= backfill_key(keys.MAX_ID))
     waiting = (value for key, value in table("extras") if key[keys.ID_BYTES] == keys.EXTRA_WAITING)
+    stopping = (value for key, value in table("key_holders") if key.startswith(key_holders.HANDLER))
     return {
+        *(key_holders.StoppingHandler.unpack(value).profile for value in stopping),
         *(_id(execution_row[rows.EXECUTION_PROFILE]) for _, execution_row in table("executions")),
         *(BackfillRow.unpack(value).profile for value in backfills),
         *(rows.WAITING.unpack_from(value)[2] for value in waiting),

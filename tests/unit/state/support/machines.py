@@ -273,6 +273,16 @@ class Node:
         command.sessions.add(session=session, held_tokens=id_columns.pack_ids(leased))
         return self.do(command)
 
+    def confirm_running(self) -> None:
+        """Lets all workers report that their handlers began with their leases, and still run."""
+        tokens: dict[int, list[int]] = {}
+        for key, value in self.table("leases"):
+            session, token = keys.unpack_pair(key)
+            self.start(token, id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions))
+            tokens.setdefault(session, []).append(token)
+        for session, listed in tokens.items():
+            self.renew(session, *listed)
+
     def reclaim(self, limit: int = 1_000, **defaults: int) -> Reclaimed:
         return self.want(Reclaimed, command_pb2.Reclaim(limit=limit, **defaults))
 
@@ -494,14 +504,15 @@ class Node:
         """Asserts that the limits' in-memory counts agree with the store."""
         context = self.machine._context
         leased: dict[int, int] = {}
-        for row in executions.values():
-            if row.status in (LEASED, RUNNING):
+        stopping = list(key_holders.handlers(self.machine.view()))
+        for row in (*(row for row in executions.values() if row.status in (LEASED, RUNNING)), *stopping):
+            if row.profile:
                 for slot in slots_of(context.catalog.profile(keys.pack_small_id(row.profile))):
                     if context.limits._counts_tenants or not _is_of_tenant(slot):
                         leased[slot] = leased.get(slot, 0) + 1
-        for handler in key_holders.handlers(self.machine.view()):
+        for handler in stopping:
             assert handler.session in context.sessions
-            if handler.concurrency_key:
+            if handler.concurrency_key and not handler.profile:
                 slot = key_slot(handler.concurrency_key)
                 leased[slot] = leased.get(slot, 0) + 1
         assert context.limits._leased == leased

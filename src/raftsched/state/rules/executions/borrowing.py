@@ -21,6 +21,8 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.scheduler.limits import lendable_slots
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import families
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import key_holders
 
 # The most timers that one command handles. They share one scan of the lease blocks.
 TIMERS_AT_ONCE = 200
@@ -93,7 +95,8 @@ def _is_served(context: ApplyContext, profile: Profile) -> bool:
 def _admitted(context: ApplyContext, full: Mapping[int, Set[int]]) -> set[int]:
     """Takes the slots of each parent's full limits. Returns the parents with a leased descendant under all of them."""
     lacking = {execution: set(slots) for execution, slots in full.items()}
-    for slot, jobs in _leased_jobs(context, {slot for slots in full.values() for slot in slots}):
+    wanted = {slot for slots in full.values() for slot in slots}
+    for slot, jobs in (*_leased_jobs(context, wanted), *_stopping_jobs(context, wanted)):
         for ancestor in _ancestors(context, jobs):
             if ancestor in lacking:
                 lacking[ancestor].discard(slot)
@@ -114,9 +117,22 @@ def _leased_jobs(context: ApplyContext, slots: Set[int]) -> Iterator[tuple[int, 
     if not len(ids):
         return
     leased = context.executions.read(np.sort(ids))
-    for column in lendable_slots(context.catalog.columns(leased["profile"])):
+    yield from _jobs_by_slot(context, leased, slots)
+
+
+def _stopping_jobs(context: ApplyContext, slots: Set[int]) -> Iterator[tuple[int, list[int]]]:
+    """Like `_leased_jobs`, for the handlers that still run after a cancel or a run timeout."""
+    if slots and context.limits.stopping_profiles:
+        ids = sorted({one.execution for one in key_holders.handlers(context.writer) if one.profile})
+        context.writer.written_rows += len(ids)
+        if stopping := context.executions.find(arrays.ints(ids))[0]:
+            yield from _jobs_by_slot(context, stopping, slots)
+
+
+def _jobs_by_slot(context: ApplyContext, batch: ExecutionBatch, slots: Set[int]) -> Iterator[tuple[int, list[int]]]:
+    for column in lendable_slots(context.catalog.columns(batch["profile"])):
         for slot in slots & set(column.tolist()):
-            yield slot, np.sort(leased["job"][column == slot]).tolist()
+            yield slot, np.sort(batch["job"][column == slot]).tolist()
 
 
 def _ancestors(context: ApplyContext, jobs: Sequence[int]) -> Iterator[int]:

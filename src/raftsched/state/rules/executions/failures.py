@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftsched.model import levels, suspicion
-from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
+from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
 from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import attempts, borrowing, completions, run_times
+from raftsched.state.rules.executions import attempts, borrowing, completions, healthy_runs, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.metrics import stored_counts
@@ -170,7 +170,7 @@ def lose(
     If the worker crashed, `crashed_with` is the number of executions that it had leased; it is 0 for any other loss. A
     crash raises each execution's *suspicion* (model/suspicion.py), so that it later runs with fewer others, and finally
     alone. An execution becomes a dead letter if its worker crashed while running it alone, or if it has lost
-    MAX_LOST_LEASES leases.
+    too many leases. Progress or a long run excuses a loss (healthy_runs.py).
     """
     # The profiles of the executions to make ready, by suspicion and then by id.
     ready: dict[int, dict[int, Profile]] = {}
@@ -190,13 +190,14 @@ def lose(
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
             end_as_revoked(context, execution_key, counted, context.now_ms)
             continue
-        before = execution_row[rows.EXECUTION_SUSPICION]
+        strikes, before = healthy_runs.record_loss(context, execution_key, execution_row)
         is_culprit = crashed_with > 0 and before == suspicion.ALONE
-        if is_culprit or lost >= MAX_LOST_LEASES:
+        if is_culprit or strikes >= MAX_LOST_LEASES or lost >= MAX_LOST_LEASES_IN_ALL:
             error = f"lost its lease {lost} times: {_KILLS_WORKERS if is_culprit else _LOST_TOO_OFTEN}"
             _make_dead_letter(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
             continue
-        first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms else None
+        has_begun = execution_row[_STATUS] == ExecutionState.RUNNING or context.level < levels.PROVEN_TIMEOUTS
+        first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms and has_begun else None
         after = suspicion.after_crash(before, crashed_with) if crashed_with else before
         value = rows.changed_execution(
             counted, status=LOSE[execution_row[_STATUS]], suspicion=after, first_began_ms=first_began_ms

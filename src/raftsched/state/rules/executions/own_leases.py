@@ -10,6 +10,7 @@ from typing import Any
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Result
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import key_holders
 
 
 def apply_for_session(
@@ -20,10 +21,12 @@ def apply_for_session(
     For that, the report's fencing token is overwritten with `context.token`, a new number that no lease has.
     """
     has_lease = cache(partial(_has_lease, context, session))
+    # The execution of a timed-out handler may have gone to another session since.
+    stopping_tokens = cache(lambda: {one.token for one in key_holders.handlers(context.writer, session) if one.profile})
     for report in _reports(operation):
         # If the session has no such lease, the report is either about another session's lease, or a harmless duplicate
         # about a lease that has ended. The executions' rows say which session leased them last.
-        if not has_lease(report.token):
+        if not (has_lease(report.token) or report.token in stopping_tokens()):
             found = context.executions.get_many(_execution_keys(report))
             if any(rows.ExecutionRow.unpack(execution_row).session != session for _, execution_row in found):
                 report.token = context.token

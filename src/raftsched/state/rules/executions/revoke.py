@@ -2,16 +2,13 @@
 
 from collections.abc import Sequence
 
-from raftsched.model import levels
-from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
-from raftsched.state.rules.executions import completions, lease_blocks, retries
+from raftsched.state.rules.executions import completions, lease_blocks, retries, stopping_handlers
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import key_holders
 
 _STATUS = rows.EXECUTION_STATUS
 
@@ -20,7 +17,7 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     """Cancels an unfinished execution without waiting for its worker.
 
     If the execution is leased, later reports under its token are stale. The worker is notified with `reason`, a value
-    of raftsched.v1.CancelReason. The handler keeps its keys until it has stopped; see job_keys/holders.py.
+    of raftsched.v1.CancelReason. The handler keeps its places until it has stopped; see stopping_handlers.py.
     """
     status = execution_row[_STATUS]
     ended_ms = None
@@ -51,34 +48,10 @@ def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]],
 
 def _end_lease(context: ApplyContext, lease: bytes, leased: dict[bytes, bytes], reason: int) -> None:
     """Removes executions, given as rows by key, from their lease block, and has their handlers stopped."""
-    awaited = {}
-    for execution_key, execution_row in leased.items() if context.level >= levels.KEY_HOLDERS else ():
-        handler = _stopping_handler(context, execution_key, execution_row)
-        if handler.concurrency_key:
-            context.limits.count_stopping(handler.concurrency_key, 1)
-        if handler.concurrency_key or handler.root:
-            key_holders.put(context.writer, handler.rows())
-            awaited[handler.execution] = bool(handler.root)
+    awaited = stopping_handlers.add(context, leased.items())
     lease_blocks.remove(context, lease, b"".join(leased))
     session, token = keys.unpack_pair(lease)
     context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason, awaited))
-
-
-def _stopping_handler(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> key_holders.StoppingHandler:
-    row, profile = (
-        rows.ExecutionRow.unpack(execution_row),
-        context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
-    )
-    until_ms = context.now_ms + STOP_WAIT_MAX_MS
-    return key_holders.StoppingHandler(
-        keys.unpack_id(execution_key),
-        row.session,
-        row.token,
-        row.leased_ms,
-        until_ms=min(until_ms, row.leased_ms + profile.run_timeout_ms) if profile.run_timeout_ms else until_ms,
-        concurrency_key=profile.concurrency_key,
-        root=key_holders.root_of(context.writer, row.job),
-    )
 
 
 def leave_waiting(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

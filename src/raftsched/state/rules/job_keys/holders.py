@@ -3,17 +3,19 @@
 There are two kinds of *holders* (store/jobs/key_holders.py). A waiting job is deferred while its key has a holder,
 except that a replay does not wait for the children that it takes over.
 
-A *stopping handler* holds its concurrency key and the job key of its tree. executions/revoke.py adds it when a leased
-execution is cancelled. It ends when the worker reports an outcome or a release, when a heartbeat no longer lists its
-lease, with the session, or at the first heartbeat after `until_ms`. A session without heartbeats ends, so that bound
-needs no timer.
+A *stopping handler* holds its places in limits, its concurrency key and the job key of its tree. It is added at a
+cancel or a run timeout (executions/stopping_handlers.py). It ends when the worker reports an outcome or a release, when
+a heartbeat no longer lists its lease, with the session, or at the first heartbeat after `until_ms`. A session without
+heartbeats ends, so that bound needs no timer.
 
 A *family* holds the job key of its tree if its parent has ended, until no child is unfinished. That covers every
 descendant: an unfinished job is the root, or the child of an unfinished parent, or the child of a holder.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 from itertools import islice
+
+import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
@@ -24,8 +26,9 @@ from raftsched.state.rules.executions.reports import ReportedLeaseBlock
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.executions import families
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import Family
 from raftsched.store.jobs import key_holders
 from raftsched.store.jobs.key_holders import StoppingHandler
@@ -37,12 +40,17 @@ _MAX_ROOTLESS_FAMILIES = 100
 # --- stopping handlers ---
 
 
-def on_stale_reports(context: ApplyContext, blocks: Iterable[ReportedLeaseBlock], stale: Sequence[int]) -> None:
-    """Frees the keys of the cancelled executions in an Ack, a Fail or a Release."""
-    if not (stale and context.writer.has_rows(context.tables.key_holders)):
+def on_reports(
+    context: ApplyContext, blocks: Sequence[ReportedLeaseBlock], accepted: ExecutionBatch, stale: Sequence[int]
+) -> None:
+    """Ends the stopping handlers in an Ack, a Fail or a Release. Their reports are stale, or look like repeats."""
+    if not context.writer.has_rows(context.tables.key_holders):
+        return
+    ids = arrays.unpack(b"".join([block.executions for block in blocks]))
+    if not (others := dict.fromkeys([*stale, *id_columns.unpack_ids(arrays.pack(ids[~np.isin(ids, accepted.ids)]))])):
         return
     reported = {(block.token, one) for block in blocks for one in id_columns.unpack_ids(block.executions)}
-    found = filter(None, (key_holders.handler_of(context.writer, execution) for execution in stale))
+    found = [one for execution in others for one in key_holders.handlers_of(context.writer, execution)]
     _end_handlers(context, [one for one in found if (one.token, one.execution) in reported])
 
 
@@ -74,12 +82,18 @@ def end_session(context: ApplyContext, session: int, budget: Budget) -> bool:
 def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> None:
     for one in stopped:
         context.writer.delete_many(context.tables.key_holders, [*one.rows()])
-        if one.concurrency_key:
-            context.limits_eased([context.limits.count_stopping(one.concurrency_key, -1)])
-            if context.executions.get(keys.pack_id(one.execution)) is None:
-                # Only this handler may have kept the sweep from removing the key's name.
-                context.catalog.marks.note_reference_dropped()
+        if (one.profile or one.concurrency_key) and _has_outlasted_its_row(context, one):
+            # Only this handler may have kept the sweep from removing its profile, or the key's name.
+            context.catalog.marks.note_reference_dropped()
+    if stopped:
+        context.limits_eased(context.limits.count_stopping(stopped, -1))
     places.move_up(context, {key_holders.digest_of(one.root) for one in stopped if one.root})
+
+
+def _has_outlasted_its_row(context: ApplyContext, handler: StoppingHandler) -> bool:
+    """Whether the handler's execution is gone, or has got another profile."""
+    execution_row = context.executions.get(keys.pack_id(handler.execution))
+    return execution_row is None or handler.profile not in (0, rows.number_at(execution_row, rows.EXECUTION_PROFILE))
 
 
 # --- families ---

@@ -48,6 +48,7 @@ def remove_executions(
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
         _remove_prefixed(context, table, execution_keys)
+    _remove_prefixed(context, tables.losses, execution_keys)
     movable_payloads.delete_of_executions(context.writer, execution_keys)
     if context.writer.has_rows(tables.families):
         kept_children.on_executions_removed(context, execution_keys)

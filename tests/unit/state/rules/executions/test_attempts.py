@@ -71,6 +71,7 @@ def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> No
     leased = node.lease(session)
     node.start(leased.token, [1], started_ms=node.now_ms)
     node.advance(5_000 + REPORT_GRACE_MS)
+    node.confirm_running()
     node.tick()
     node.advance(2_000)
     node.fire()

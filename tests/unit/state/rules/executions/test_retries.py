@@ -89,6 +89,7 @@ def test_an_execution_past_max_elapsed_becomes_a_dead_letter_instead_of_being_le
 def test_a_lost_lease_starts_the_max_elapsed_clock(node: Node) -> None:
     session = node.open_session()
     node.run(session, max_elapsed_ms=30_000)
+    node.confirm_running()
     node.advance(10_001)
     node.tick()
     assert node.state_of(1) == PENDING
@@ -122,7 +123,7 @@ def test_other_errors_are_retried(node: Node) -> None:
 def test_a_run_timeout_has_an_error_class_too(node: Node) -> None:
     node.run(node.open_session(ttl_ms=80_000), run_timeout_ms=2_000, non_retryable_errors=["raftsched.RunTimeout"])
     node.advance(2_000 + REPORT_GRACE_MS)
-    node.renew(node.execution(1).session, node.execution(1).token)
+    node.confirm_running()
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
 
@@ -304,6 +305,7 @@ def test_the_time_since_the_first_attempt_counts_though_its_lease_was_lost(node:
         node.advance(100)
         node.fire()
         assert len(node.lease(node.open_session(ttl_ms=1_000)).executions) == 1
+    node.confirm_running()
     node.advance(2_000)
     node.tick()
     node.advance(60_000)

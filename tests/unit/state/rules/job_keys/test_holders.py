@@ -57,7 +57,8 @@ def test_a_replaced_handler_keeps_both_keys_until_it_has_stopped(node: Node, how
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
-def test_the_run_timeout_frees_the_keys_of_a_hung_handler(node: Node, is_replaced: bool) -> None:
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
+def test_at_level_5_the_run_timeout_frees_the_keys_of_a_hung_handler(node: Node, is_replaced: bool) -> None:
     old = begin(node, run_timeout_ms=1_000, max_attempts=1, **EXCLUSIVE)
     send(node, b"new", if_running=IF_RUNNING_REPLACE * is_replaced, **EXCLUSIVE)
     assert not drain(node)

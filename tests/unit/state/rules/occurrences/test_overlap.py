@@ -137,7 +137,7 @@ def test_replace_revokes_a_running_execution_and_notifies_its_worker(node: Node)
     node.fire()
     (first,) = leased.executions
     reason = worker_pb2.CANCEL_REASON_REPLACED
-    assert node.effects.leases_ended == [LeaseEnded(session, leased.token, [first], reason)]
+    assert node.effects.leases_ended == [LeaseEnded(session, leased.token, [first], reason, {first: False})]
     assert statuses(node, job) == [CANCELLED, PENDING]
     assert node.ack(leased.token, leased.executions) == [first]
     assert node.state_of(first) == CANCELLED

@@ -1,0 +1,45 @@
+"""Lets a handler keep its places after a cancel or a run timeout has ended its lease. job_keys/holders.py frees them.
+
+From level 6 on, a *stopping handler* counts against all limits and keys of its lease. At level 5, only a cancelled
+handler counts, and only against its keys.
+"""
+
+from collections.abc import Iterable
+
+from raftsched.model import levels
+from raftsched.model.limits import STOP_WAIT_MAX_MS
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.jobs import key_holders
+from raftsched.store.jobs.key_holders import StoppingHandler
+
+
+def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[int, bool]:
+    """Takes the keys and rows of executions before their leases end. Returns the value of `LeaseEnded.awaited`."""
+    if context.level < levels.KEY_HOLDERS:
+        return {}
+    candidates = [_handler_of(context, *execution) for execution in leased]
+    handlers = [one for one in candidates if one.profile or one.concurrency_key or one.root]
+    for handler in handlers:
+        key_holders.put(context.writer, handler.rows())
+    context.limits.count_stopping(handlers, 1)
+    context.catalog.marks.keep_profiles(one.profile for one in handlers)
+    return {one.execution: bool(one.root) for one in handlers}
+
+
+def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> StoppingHandler:
+    row = rows.ExecutionRow.unpack(execution_row)
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    until_ms, holds_all = context.now_ms + STOP_WAIT_MAX_MS, context.level >= levels.STOPPING_HANDLERS
+    if profile.run_timeout_ms and not holds_all:
+        until_ms = min(until_ms, row.leased_ms + profile.run_timeout_ms)
+    return StoppingHandler(
+        keys.unpack_id(execution_key),
+        row.session,
+        row.token,
+        row.leased_ms,
+        until_ms,
+        concurrency_key=profile.concurrency_key,
+        root=key_holders.root_of(context.writer, row.job),
+        profile=row.profile if holds_all else 0,
+    )
