@@ -452,6 +452,8 @@ class Allowance:
         # The slots that have a row or a tripped circuit, and the weights of the tenants that have a row.
         self.limited, self.weights = limits.limited, limits.weights
         self.weight = limits.weight
+        # By slot: the circuits that have tripped.
+        self.circuits = limits.circuits.tripped
         # The ids of the handlers for which a `flow_slot` is in `limited`.
         self.paced_handlers = limits.circuits.tripped_flows
         # By slot: how many executions the lease has taken so far, and the capacity before it.

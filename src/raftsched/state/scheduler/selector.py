@@ -7,7 +7,7 @@ from typing import Protocol
 import numpy as np
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.scheduler import candidates, key_queues
+from raftsched.state.scheduler import breaker_probes, candidates, key_queues
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
@@ -110,6 +110,8 @@ class Selector:
             if count and (moved := window.cursors()):
                 self._selection.cursors[self._place(window.ready, window.rank)] = moved
         found = Candidates(windows, allowance)
+        if allowance.circuits:
+            breaker_probes.rotate_ages(found.lanes, allowance)
         limits = LimitedLanes(found.lanes, allowance, self._accounts)
         won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted) if slots else limits.supply
         counts, served = self._pop(found, limits.fit(won), limits)
@@ -128,12 +130,16 @@ class Selector:
 
     def _pop(self, found: Candidates, counts: Ints, limits: LimitedLanes) -> tuple[Ints, list[tuple[Division, Ints]]]:
         """Moves executions from the lanes to the selection. Returns the counts that keys allow, and their division."""
-        (served,) = counts.nonzero()
+        allowance, (served,) = self._allowance, counts.nonzero()
         popped: list[Entries] = []
         columns = found.id_at[served], found.window_at[served], found.tenant_at[served], counts[served]
         for at, window, tenant, count in zip(*[column.tolist() for column in columns], strict=True):
             ready, lane = found.windows[window].ready, found.lane_ids[at]
-            popped.append(ready.pop(found.tenants[tenant], ready.groups[lane >> KEY_BITS], lane, count))
+            queue, group = found.tenants[tenant], ready.groups[lane >> KEY_BITS]
+            probe = b""
+            if count == 1 and allowance.circuits:
+                probe = breaker_probes.choose(allowance, ready.queue, queue.tenant, group.handler_id, queue.lanes[lane])
+            popped.append(ready.remove(queue.tenant, lane, probe) if probe else ready.pop(queue, group, lane, count))
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:
             return self._fit_keys(found, entries, owners, limits)

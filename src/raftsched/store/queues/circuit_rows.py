@@ -64,6 +64,8 @@ class Circuit:
     token: int = 0
     # When the breaker opened; 0 while it is closed.
     opened_ms: int = 0
+    # The probes that have failed since the breaker opened. It decides which execution is the next probe.
+    probe_turn: int = 0
     # The new executions that have failed as probes, since the breaker opened or a probe succeeded.
     probes: int = 0
     # 1 if the breaker has stayed open after a success, because its probes had confirmed an outage.

@@ -14,6 +14,7 @@ Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 q
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -96,7 +97,7 @@ def _add_successes(context: ApplyContext, slot: int, count: int, leased_ms: int)
         circuit.is_confirmed = 1
     elif circuit.opened_ms:
         circuit.false_alarms = 0 if circuit.is_confirmed else circuit.false_alarms + 1
-        circuit.opened_ms = circuit.is_confirmed = 0
+        circuit.opened_ms = circuit.is_confirmed = circuit.probe_turn = 0
         if not _took_time(context, leased_ms):
             circuit.score = 0
     if circuit.score <= 0:
@@ -146,13 +147,13 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
         return []
     columns = context.catalog.columns(ended["profile"])
     tally = _Tally(context, arrays.counts_by_value(columns["handler"]))
-    first_tokens = ended["token"] * ~ended.has_tail
-    leases = zip(ended["session"].tolist(), first_tokens.tolist(), ended["leased_ms"].tolist(), strict=True)
+    fields = ended["session"], ended["token"], ended["leased_ms"], ~ended.has_tail
+    leases = map(_Lease, *(column.tolist() for column in fields))
     each = enumerate(zip(details, columns.settings(), columns["tenant"].tolist(), leases, strict=True))
     spared = [
         at
         for at, (failure, settings, tenant, lease) in each
-        if may_be_outage(settings, failure) and tally.add(settings, tenant, *lease)
+        if may_be_outage(settings, failure) and tally.add(settings, tenant, lease)
     ]
     tally.store()
     return spared
@@ -163,6 +164,14 @@ def may_be_outage(settings: Profile, failure: Failure) -> bool:
         return False
     permanent = settings.message.non_retryable_errors
     return not permanent or is_retryable(failure.classes, permanent)
+
+
+class _Lease(NamedTuple):
+    session: int
+    token: int
+    leased_ms: int
+    # Whether the execution had not run before.
+    is_first: bool
 
 
 class _Tally:
@@ -187,8 +196,9 @@ class _Tally:
             self._handlers[handler] = baseline, max(leased // 2, baselines.successes_in(baseline, _REPORT_MS // 4))
         return self._handlers[handler]
 
-    def add(self, settings: Profile, tenant: int, session: int, first_token: int, leased_ms: int) -> bool:
-        """Counts one failure, and returns whether it is spared. `first_token` is 0 if the execution has run before."""
+    def add(self, settings: Profile, tenant: int, lease: _Lease) -> bool:
+        """Counts one failure, and returns whether it is spared."""
+        session, token, leased_ms, is_first = lease
         now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
         slots = [of_handler := handler_slot(handler), of_flow := flow_slot(tenant, handler)]
         if self._limits.breakers:
@@ -200,7 +210,8 @@ class _Tally:
             circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()
             if circuit.opened_ms:
                 is_spared |= now_ms - circuit.opened_ms < MAX_SPARING_MS
-                circuit.probes += first_token > circuit.token
+                circuit.probe_turn += token > circuit.token
+                circuit.probes += is_first and token > circuit.token
             elif is_ejected or (slot == of_handler and of_flow in tripped):
                 continue
             self._changed[slot] = circuit

@@ -1,0 +1,42 @@
+"""Chooses the executions with which an open circuit breaker probes.
+
+The oldest executions may be bad jobs, which would keep the breaker open. Every third probe is therefore the newest
+execution, and the others are spread evenly over the backlog. After a success, the next probe comes from the same place.
+"""
+
+import numpy as np
+
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, Entries
+from raftsched.state.scheduler.limits import Allowance, flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.shares.tiers import Lanes
+from raftsched.store import arrays
+from raftsched.store.queues.circuit_rows import Circuit
+
+_NEWEST_EVERY = 3
+# The fraction of the golden ratio, out of _ONE. Its multiples fill a range without leaving large gaps.
+_GOLDEN, _ONE = 40_503, 1 << 16
+
+
+def _position(circuit: Circuit, size: int) -> int:
+    turn = circuit.probe_turn
+    return turn * _GOLDEN % _ONE * size // _ONE if turn % _NEWEST_EVERY else size - 1
+
+
+def rotate_ages(lanes: Lanes, allowance: Allowance) -> None:
+    """Chooses among equal tenants under an open breaker, by rotating the values of `lanes.oldest`, which break ties."""
+    for ids, slot_of in ((lanes.handler, handler_slot), (lanes.queue, queue_slot)):
+        for number in arrays.distinct(ids).tolist():
+            if (circuit := allowance.circuits.get(slot_of(number))) and circuit.opened_ms:
+                (own,) = (ids == number).nonzero()
+                own = own[lanes.oldest[own].argsort(kind="stable")]
+                lanes.oldest[own] = np.roll(lanes.oldest[own], _position(circuit, len(own)))
+
+
+def choose(allowance: Allowance, queue: int, tenant: int, handler: int, entries: Entries) -> bytes:
+    """Returns the entry of a lane's probe, or nothing if no breaker of the lane is open."""
+    slots = flow_slot(tenant, handler), handler_slot(handler), tenant_slot(tenant), queue_slot(queue)
+    for circuit in map(allowance.circuits.get, slots):
+        if circuit and circuit.opened_ms:
+            start = ENTRY_BYTES * _position(circuit, len(entries) // ENTRY_BYTES)
+            return bytes(entries[start : start + ENTRY_BYTES])
+    return b""

@@ -1,0 +1,253 @@
+"""The pace of failing handlers and circuit breakers, with workers that keep their slots full."""
+
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.jitter import mix64
+from raftsched.model.limits import DAY_MS, HOUR_MS
+from raftsched.state.results import LimitStored
+from raftsched.state.scheduler import circuits
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
+from tests.unit.state.support.limits import delete
+from tests.unit.state.support.machines import QUEUE, Node
+
+SLOTS, RUN_MS, PER_S = 8, 1_000, 16
+MANY_TENANTS = [f"t{number}" for number in range(1_000)]
+
+
+class Attempt(NamedTuple):
+    token: int
+    execution: int
+    job: int
+    tenant: str
+    worker: int
+
+
+def up(_: Attempt) -> bool:
+    return False
+
+
+def down(_: Attempt) -> bool:
+    return True
+
+
+def percent(failing: int) -> Callable[[Attempt], bool]:
+    return lambda one: mix64(one.token + one.execution) % 100 < failing
+
+
+class Fleet:
+    """Two workers of SLOTS slots. A success takes RUN_MS, and a failure is reported at the next step."""
+
+    def __init__(self, node: Node, jobs: int = 1_000, **settings: Any) -> None:
+        self.node = node
+        self.sessions = [node.open_session(worker=name) for name in "ab"]
+        # The end of each running attempt; 0 if it fails.
+        self.running: dict[Attempt, int] = {}
+        self.successes: Counter[str] = Counter()
+        node.create(jobs, **settings)
+
+    @property
+    def circuits(self) -> circuits.Circuits:
+        return self.node.machine.queues.limits.circuits
+
+    @property
+    def dead(self) -> int:
+        return self.node.machine.counters.dead_letters
+
+    def run(self, seconds: int, fails: Callable[[Attempt], bool], step_ms: int = 100, **failure: Any) -> int:
+        """Returns the number of starts."""
+        node, starts = self.node, 0
+        for _ in range(seconds * 1000 // step_ms):
+            node.advance(step_ms)
+            self._report(failure)
+            node.fire()
+            self.sessions.reverse()
+            for session in self.sessions:
+                if free := SLOTS - sum(one.worker == session for one in self.running):
+                    leased = node.lease(session, free)
+                    for execution, job, tenant in zip(leased.executions, leased.jobs, leased.tenants, strict=True):
+                        one = Attempt(leased.token, execution, job, tenant, session)
+                        self.running[one] = 0 if fails(one) else node.now_ms + RUN_MS
+                        starts += 1
+        return starts
+
+    def _report(self, failure: dict[str, Any]) -> None:
+        fail, acks = command_pb2.Fail(), dict[int, list[int]]()
+        for one in [one for one, end_ms in self.running.items() if end_ms <= self.node.now_ms]:
+            if self.running.pop(one):
+                acks.setdefault(one.token, []).append(one.execution)
+                self.successes[one.tenant] += 1
+            else:
+                fail.failures.add(token=one.token, execution=one.execution, error="down", **failure)
+        for token, executions in acks.items():
+            self.node.ack(token, executions)
+        if fail.failures:
+            self.node.do(fail)
+
+
+def put_breaker(node: Node, scope: int = LIMIT_SCOPE_HANDLER, name: str = "*") -> None:
+    node.want(LimitStored, command_pb2.PutLimit(scope=scope, name=name, circuit_breaker=True))
+
+
+@pytest.mark.parametrize("tenants", [[""], list("abcde"), MANY_TENANTS], ids=len)
+@pytest.mark.parametrize("failing", [100, pytest.param(90, marks=pytest.mark.soak)])
+def test_an_outage_starts_no_more_than_before_and_ends_soon(node: Node, tenants: list[str], failing: int) -> None:
+    fleet = Fleet(node, tenants=tenants)
+    assert fleet.run(2, up) == 2 * PER_S
+    fleet.run(1, percent(failing))
+    assert 0.8 * 6 * PER_S <= fleet.run(6, percent(failing)) <= 1.1 * 6 * PER_S * 100 / failing
+    assert fleet.run(5, up) >= 4 * PER_S
+    assert not fleet.circuits.tripped
+
+
+def test_a_handler_that_never_succeeded_starts_once_a_second_in_each_slot(node: Node) -> None:
+    fleet = Fleet(node)
+    assert fleet.run(1, down) >= 100
+    assert fleet.run(3, down) == 3 * PER_S
+
+
+def test_a_steady_share_of_failures_costs_no_throughput(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node)
+    for _ in range(8):
+        fleet.run(1, percent(20))
+        assert not fleet.circuits.tripped
+
+
+@pytest.mark.parametrize(
+    "failure", [{"permanent": True}, {"snooze": True, "retry_after_ms": 10}, {"error_classes": ["Bad"]}], ids=str
+)
+def test_permanent_errors_and_snoozes_slow_nothing(node: Node, failure: dict[str, Any]) -> None:
+    put_breaker(node)
+    assert Fleet(node, 200, non_retryable_errors=["Bad"]).run(1, down, **failure) == 10 * 2 * SLOTS
+
+
+def test_one_tenants_bad_jobs_slow_no_other_tenant(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 200, tenant="bad")
+    assert fleet.run(3, down) < 2 * PER_S
+    node.create(200, tenant="good")
+    fleet.run(4, lambda one: one.tenant == "bad")
+    assert fleet.successes["good"] == 3 * PER_S
+    assert len(fleet.circuits.tripped) == 1
+
+
+def test_a_broken_worker_does_not_slow_a_healthy_one(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node)
+    broken = fleet.sessions[0]
+    fleet.run(5, lambda one: one.worker == broken)
+    assert fleet.successes.total() == 4 * SLOTS
+    assert not fleet.circuits.tripped
+
+
+@pytest.mark.parametrize(
+    ("scope", "name", "tenants"),
+    [
+        (LIMIT_SCOPE_HANDLER, "*", MANY_TENANTS),
+        (LIMIT_SCOPE_HANDLER, "h", [""]),
+        (LIMIT_SCOPE_QUEUE, QUEUE, ["a", "b"]),
+        (LIMIT_SCOPE_TENANT, "a", ["a"]),
+    ],
+)
+def test_an_outage_of_an_hour_costs_no_backlog(node: Node, scope: int, name: str, tenants: list[str]) -> None:
+    put_breaker(node, scope, name)
+    fleet = Fleet(node, 150, tenants=tenants, max_attempts=2)
+    fleet.run(2, up)
+    assert fleet.run(60, down, 500) < 60
+    assert fleet.run(3_600, down, 60_000) <= 60
+    node.check()
+    fleet.run(30, up, 500)
+    assert (fleet.successes.total(), fleet.dead, fleet.circuits.open_slots()) == (150, 0, [])
+
+
+def test_rare_successes_do_not_let_an_outage_through(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node)
+    fleet.run(2, up)
+    assert fleet.run(120, percent(95), 500) < 120
+
+
+@pytest.mark.parametrize(
+    "layout", ["one lane", pytest.param("bad tail", marks=pytest.mark.soak), "a key each", "a tenant each"]
+)
+def test_bad_jobs_at_the_head_do_not_keep_a_breaker_open(node: Node, layout: str) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 1)
+    for number in range(199):
+        key = {"concurrency_key": str(number), "concurrency_limit": 1} if layout == "a key each" else {}
+        node.create(tenant=str(number) if layout == "a tenant each" else "", **key)
+    good = range(61, 191 if layout == "bad tail" else 201)
+    fleet.run(50, lambda one: one.job not in good, 250)
+    assert fleet.successes.total() == len(good)
+    assert fleet.dead >= 40
+
+
+def test_only_bad_jobs_become_dead_letters_after_a_day(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 12)
+    fleet.run(1, down)
+    fleet.run(DAY_MS // 1000, down, HOUR_MS // 2)
+    assert not fleet.dead
+    fleet.run(1_200, down, 15_000)
+    assert fleet.dead == 12
+
+
+def test_deleting_a_breaker_closes_it(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 100)
+    fleet.run(2, down)
+    delete(node, LIMIT_SCOPE_HANDLER, "*")
+    assert fleet.run(1, up) == PER_S
+
+
+def test_a_replica_that_restarts_often_decides_alike_across_a_rewind(node: Node, tmp_path: Path) -> None:
+    fleet = Fleet(node, 300, tenants=list("abc"))
+    fleet.run(2, up, 250)
+    fleet.run(3, percent(90), 250)
+    put_breaker(node)
+    fleet.run(5, down, 250)
+    node.rewind(HOUR_MS)
+    assert 0 < fleet.run(5, down, 250) < 10
+    fleet.run(8, up, 250)
+    replica = Node(tmp_path / "replica")
+    for number, entry in enumerate(node.entries[len(replica.entries) :]):
+        replica.apply(entry)
+        if number % 7 == 0:
+            replica.machine.commit()
+            replica.reopen()
+    assert replica.machine.digest == node.machine.digest
+    replica.machine.close()
+
+
+def test_circuits_are_bounded_and_expire(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(circuits, "MAX_CIRCUITS", 20)
+    fleet = Fleet(node, 200, tenants=MANY_TENANTS)
+    fleet.run(2, down)
+    assert fleet.circuits.tripped
+    assert len(fleet.circuits.by_slot) <= 20
+    node.advance(2 * circuits.IDLE_MS)
+    node.reclaim_all()
+    assert not fleet.circuits.by_slot
+    assert not node.machine.queues.limits.limited
+
+
+def test_the_sweep_removes_circuits_and_baselines_with_their_names(node: Node) -> None:
+    fleet = Fleet(node, 1, max_attempts=1)
+    fleet.run(1, down)
+    assert fleet.circuits.by_slot
+    node.do(command_pb2.DeleteJob(job=1))
+    node.do(command_pb2.Sweep(limit=10_000))
+    assert (fleet.circuits.by_slot, fleet.circuits.baselines) == ({}, {})
+
+
+def test_nothing_is_paced_below_the_level(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.CIRCUITS - 1)
+    assert Fleet(node, 200).run(1, down) == 10 * 2 * SLOTS
+    node.machine.close()
