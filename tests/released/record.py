@@ -30,13 +30,24 @@ GOLDEN_TESTS = (
     "tests/unit/api/cluster/test_cluster_changes.py",
     "tests/unit/api/jobs/test_job_keys.py",
     "tests/unit/api/jobs/test_job_names.py",
+    "tests/unit/api/queues/test_limit_service.py",
     "tests/unit/api/queues/test_queue_service.py",
     "tests/unit/api/workflows/test_workflow_lifecycle.py",
+    "tests/unit/client/tasks/test_rollouts.py",
+    # These lease as a node does: for many workers at once, and by namespace and handler.
+    "tests/unit/dispatch/test_lease_planner.py",
+    "tests/unit/dispatch/test_lone_jobs.py",
+    "tests/unit/dispatch/test_rounds.py",
+    "tests/unit/dispatch/test_worker_groups.py",
+    "tests/sim/test_namespaces.py::test_restricted_workers_run_all_of_a_backlog",
+    "tests/sim/test_seeds.py::test_workers_get_their_own_handlers_and_poison_jobs_die_alone",
     "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_under_faults",
     "tests/sim/test_upgrades.py::test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults",
     # Few simulations send a RelayCancel before their log is cut. These do.
     "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_without_faults",
     "tests/sim/test_trees.py::test_parents_spawn_and_wait_while_nodes_and_workers_crash",
+    # Only level 1 writes to the table `names`.
+    "tests/sim/test_upgrades.py::test_a_cluster_keeps_its_promises_while_it_rises_from_level_1",
 )
 _TAIL_ATTEMPTS = 20
 

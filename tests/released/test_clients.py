@@ -30,7 +30,7 @@ from raftsched.v1 import job_pb2
 from tests.cluster.commands import command
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
+from tests.released.releases import FIRST, FOURTH, PREVIOUS, RELEASES, Released
 from tests.unit.api.jobs.create_forms import FORMS
 from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
@@ -241,8 +241,8 @@ def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedClus
 
 @one_node
 @pytest.mark.soak
-async def test_the_previous_release_refuses_puts_and_reads_of_keys_by_name(cluster: MixedCluster) -> None:
-    cluster.start_all(PREVIOUS.python)
+async def test_release_0_4_0_refuses_puts_and_reads_of_keys_by_name(cluster: MixedCluster) -> None:
+    cluster.start_all(FOURTH.python)
     async with Client([cluster.addresses[1]]) as client:
         calls = client.put_keys({"a": b""}), client.get_key("a"), client.get_key("b")
         errors = await asyncio.gather(*calls, return_exceptions=True)

@@ -10,12 +10,12 @@ from tests.conformance.builds import PROGRAMS
 from tests.conformance.flows.directed import World
 from tests.conformance.flows.scripts import RESULTS, block, drain, spawn, step, wait
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import RELEASES
+from tests.released.releases import FOURTH
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.4.0"], ids=str),
+    pytest.mark.parametrize("release", [FOURTH], ids=str),
     # A lease must outlast the restart of the only node.
     pytest.mark.parametrize("cluster", [{"nodes": 1, "session_ttl_ms": 60_000}], indirect=True),
 ]

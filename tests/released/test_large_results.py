@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import Client, JobSpec, Worker
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import RELEASES
+from tests.released.releases import FOURTH
 from tests.waiting import until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.soak]
@@ -48,7 +48,7 @@ def block_bytes(cluster: MixedCluster) -> int:
     return found["psize"] * (found["leaf_pages"] + found["overflow_pages"])
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.4.0"], ids=str)
+@pytest.mark.parametrize("release", [FOURTH], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 def test_large_results_survive_kills_during_their_migration(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -67,6 +68,7 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app.handler("ok")(stored.ok)
         app.handler("traced")(stored.traced)
         app.handler("parent")(stored.parent)
+        app.handler("flow", strict=True)(stored.flow)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
 
@@ -78,6 +80,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
             assert stored.TRACE_ID in json.loads(await client.wait_result(traced))["traceparent"]
         if "level 4" in facts["ids"]:
             await _resume_level_4(client, facts["ids"]["jobs"], facts["ids"]["level 4"])
+        if "level 5" in facts["ids"]:
+            await _resume_level_5(client, facts["ids"]["jobs"], facts["ids"]["level 5"])
         app.stop()
         await serving
 
@@ -94,6 +98,18 @@ async def _resume_level_4(client: Client, jobs: dict[str, int], facts: dict) -> 
     assert (await client.create("ok", key="post-7", run_at=stored.FAR)).id == jobs["merged"]
     with pytest.raises(InvalidField, match="has been revoked or replaced"):
         await client.create_token("again", Role.VIEWER, token=facts["replaced token"])
+
+
+async def _resume_level_5(client: Client, jobs: dict[str, int], facts: dict) -> None:
+    """Checks the stored journal, start record, large payload, dedup key, and outdated dead letter."""
+    await client.signal(jobs["flow"], "rejected", "too dear")
+    result = await client.wait_value(jobs["flow"])
+    assert result.pop("declined at") < facts["filled at"], "the failed step ran again"
+    assert result == {"is first": False, "is patched": True, "signal": ["rejected", "too dear"]}
+    assert (await client.wait_value(jobs["large payload"]))["got"] == stored.LARGE
+    if datetime.now(UTC) - datetime.fromisoformat(facts["filled at"]) < stored.KEY_LIFETIME - timedelta(days=1):
+        assert await client.get_key("imported") == b"row 7"
+    assert (await anext(client.executions(jobs["outdated dead letter"]))).superseded_reason
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

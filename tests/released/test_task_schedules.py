@@ -5,7 +5,7 @@ import pytest
 from raftsched.client import JobState, SyncClient
 from tests.cluster.processes import Process
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import RELEASES
+from tests.released.releases import FOURTH
 from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
@@ -25,7 +25,7 @@ app.run()
 """
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.4.0"], ids=str)
+@pytest.mark.parametrize("release", [FOURTH], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 def test_schedules_survive_an_upgrade_and_a_rollback(
     cluster: MixedCluster, old: str, request: pytest.FixtureRequest

@@ -9,7 +9,7 @@ from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.commands import UP_TO_LEVEL
 from raftsched.state.results import Result
-from tests.released.releases import FIRST, PREVIOUS, RELEASES, SECOND, THIRD, Released
+from tests.released.releases import FIRST, FOURTH, PREVIOUS, RELEASES, SECOND, THIRD, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
@@ -19,8 +19,8 @@ from tests.sim.world.timeline import Violation
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
 
-# The upgrades from 0.2.0 and 0.3.0 run the migrations of levels 3 and 4, each on the data of the level before it.
-@pytest.mark.parametrize(("seed", "origin"), [(102, SECOND), (101, THIRD), (104, PREVIOUS)], ids=str)
+# The upgrades from 0.2.0 to 0.4.0 run the migrations of levels 3 to 5, each on the data of the level before it.
+@pytest.mark.parametrize(("seed", "origin"), [(102, SECOND), (101, THIRD), (104, FOURTH), (105, PREVIOUS)], ids=str)
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
     seed: int, origin: Released, monkeypatch: pytest.MonkeyPatch
 ) -> None:

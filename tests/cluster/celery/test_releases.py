@@ -13,7 +13,7 @@ from raftsched.model.levels import HIGHEST
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.processes import ROOT
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS
+from tests.released.releases import FOURTH
 from tests.waiting import until
 
 
@@ -48,7 +48,7 @@ def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
     new_shop: NewShop, tmp_path: Path
 ) -> None:
     with closing(MixedCluster(tmp_path / "cluster")) as cluster:
-        cluster.start_all(PREVIOUS.python)
+        cluster.start_all(FOURTH.python)
         shop = new_shop(cluster)
         results = [shop.send("note", "earlier")]
         cluster.replace(1, NEW)
