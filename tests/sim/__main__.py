@@ -25,6 +25,7 @@ def main() -> int:
     kind.add_argument("--outages", action="store_true", help="stop all nodes for minutes to years, again and again")
     kind.add_argument("--trees", action="store_true", help="run jobs that spawn children and wait")
     kind.add_argument("--keys", action="store_true", help="send jobs with job keys, some of which spawn children")
+    kind.add_argument("--fleets", action="store_true", help="check the scheduling of unlike jobs on unlike workers")
     parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to test Raft quickly")
     parser.add_argument("--keep-going", action="store_true", help="continue after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
@@ -32,6 +33,8 @@ def main() -> int:
     given = parser.parse_args()
     if given.mixed and (given.corrected or given.outages or given.keys):
         parser.error("--mixed cannot be combined with --corrected, --outages or --keys")
+    if given.fleets and (given.mixed or given.consensus):
+        parser.error("--fleets cannot be combined with --mixed or --consensus")
     seeds: Iterable[int]
     if given.forever:
         seeds = itertools.count(int(time.time()))
@@ -51,6 +54,7 @@ def main() -> int:
             outages=given.outages,
             trees=given.trees,
             keys=given.keys,
+            fleets=given.fleets,
         ),
         keep_going=given.keep_going,
         quiet=given.quiet,

@@ -12,6 +12,7 @@ from functools import partial
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from tests.sim.faults.plan import FaultPlan
+from tests.sim.mixed_fleets.runner import run_mixed_fleet
 from tests.sim.simulation import Outcome, Settings, simulate
 from tests.sim.world.timeline import Violation
 
@@ -36,7 +37,16 @@ class SeedResult:
 
 
 def run_seed(
-    seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool, trees: bool, keys: bool
+    seed: int,
+    *,
+    minutes: float,
+    mixed: bool,
+    corrected: bool,
+    consensus: bool,
+    outages: bool,
+    trees: bool,
+    keys: bool,
+    fleets: bool = False,
 ) -> SeedResult:
     """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
@@ -46,8 +56,9 @@ def run_seed(
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     settings = for_outages(settings) if outages else settings
     settings = for_trees(settings, keys=keys) if trees or keys else settings
+    settings = for_consensus(seed, settings) if consensus else settings
     try:
-        outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
+        outcome = run_mixed_fleet(seed) if fleets else simulate(seed, settings=settings)
     except Violation as error:
         text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
         return SeedResult(seed, time.process_time() - began_s, violation=text)
@@ -106,6 +117,7 @@ def run_seeds(
     outages: bool,
     trees: bool,
     keys: bool,
+    fleets: bool = False,
 ) -> Iterator[SeedResult]:
     """Yields the result of each seed, in order of completion."""
     one = partial(
@@ -117,6 +129,7 @@ def run_seeds(
         outages=outages,
         trees=trees,
         keys=keys,
+        fleets=fleets,
     )
     if jobs <= 1:
         yield from map(one, seeds)

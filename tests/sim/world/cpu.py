@@ -12,10 +12,10 @@ class Cpu:
 
     def __init__(self, clock: SimClock, slowdown: int) -> None:
         self._clock = clock
-        self._slowdown = slowdown
+        self.slowdown = slowdown
         self.spent_us = 0
 
     def charge(self, *, commands: int = 0, executions: int = 0) -> None:
-        cost_us = (commands * COMMAND_US + executions * EXECUTION_US) * self._slowdown
+        cost_us = (commands * COMMAND_US + executions * EXECUTION_US) * self.slowdown
         self.spent_us += cost_us
         self._clock.run_ahead(cost_us)

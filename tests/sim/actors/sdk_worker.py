@@ -1,0 +1,164 @@
+"""Runs the Python SDK's real worker on simulated time, with its own credit, prefetch, heartbeats and reconnects.
+
+Only gRPC, the clocks and the random numbers are replaced. Handlers must be coroutines, because there are no threads.
+"""
+
+import asyncio
+import itertools
+import random
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
+
+import grpc.aio
+
+from raftsched import Worker, system
+from raftsched.client.worker import link, runners, streams
+from raftsched.client.worker.recycling import Recycling
+from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, Runner
+from raftsched.v1 import worker_pb2
+from tests.sim.actors.service_worker import FIRST_WORKER
+from tests.sim.simulation import Simulation
+from tests.sim.world.loop import SimLoop
+from tests.sim.world.network import Connection
+from tests.sim.world.timeline import Violation
+
+_CONNECT_POLL_S = 0.05
+
+
+class _Call:
+    """The part of a gRPC stream that the SDK uses. `address` is "WORKER:NODE", with the parties' numbers."""
+
+    def __init__(self, simulation: Simulation, address: str) -> None:
+        self._worker, node = map(int, address.split(":"))
+        self._node, self._network = simulation.nodes[node - 1], simulation.network
+        self._connection: Connection | None = None
+        # None ends the stream.
+        self._arrived: asyncio.Queue[bytes | None] = asyncio.Queue()
+        self._is_cancelled = False
+
+    async def wait_for_connection(self) -> None:
+        """Waits for a frozen node, whose kernel accepts the connection."""
+        while not (self._node.is_responsive and self._network.can_reach(self._worker, self._node.number)):  # noqa: ASYNC110
+            await asyncio.sleep(_CONNECT_POLL_S)
+        self._connection = self._network.open(self._worker, self._node.number)
+        self._connection.listen(self._worker, self._arrived.put_nowait, lambda: self._arrived.put_nowait(None))
+        self._node.take_stream(self._connection, "")
+
+    async def read(self) -> object:
+        data = await self._arrived.get()
+        if self._is_cancelled:
+            raise asyncio.CancelledError
+        return grpc.aio.EOF if data is None else worker_pb2.ServerMessage.FromString(data)
+
+    async def write(self, data: bytes | None) -> None:
+        assert self._connection is not None
+        self._connection.send(self._worker, data)
+
+    async def done_writing(self) -> None:
+        await self.write(None)
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self._arrived.put_nowait(None)
+        if self._connection is not None:
+            self._connection.shut(self._worker)
+
+
+class SdkWorker:
+    """One worker process. Pausing its `loop` makes it vanish without closing its connections."""
+
+    def __init__(self, simulation: Simulation, number: int, worker: Worker) -> None:
+        self.loop = SimLoop(simulation.timeline)
+        addresses = [f"{number}:{node.number}" for node in simulation.nodes]
+        self._serving = self.loop.create_task(self._serve(addresses, worker))
+
+    async def _serve(self, addresses: Sequence[str], worker: Worker) -> None:
+        serving = link.Link(
+            addresses,
+            name=worker.name,
+            queues=worker.queues,
+            handlers=worker._handlers,
+            concurrency=worker.concurrency,
+            processes=1,
+            prefetch_limit=worker.prefetch_limit,
+            recycling=Recycling(),
+            stuck_after_s=DEFAULT_STUCK_AFTER_S,
+            credentials=None,
+        )
+        serving.start()
+        try:
+            raise await serving.failed
+        finally:
+            await serving.close()
+
+    def check(self) -> None:
+        if self._serving.done() or self.loop.errors:
+            raise Violation(f"a worker has failed: {self.loop.errors or self._serving.exception()!r}")
+
+
+Handlers = Mapping[str, Callable[..., Awaitable[None]]]
+StartWorker = Callable[[int, Sequence[str], Handlers], SdkWorker]
+
+
+@contextmanager
+def sdk_workers(simulation: Simulation) -> Iterator[StartWorker]:
+    """Yields a function that starts a worker, given its slots, queues and handlers. Ends the workers afterwards."""
+    started: list[SdkWorker] = []
+
+    def start(slots: int, queues: Sequence[str], handlers: Handlers) -> SdkWorker:
+        worker = Worker(["simulated:1"], name=f"w{len(started)}", queues=queues, concurrency=slots)
+        for name, function in handlers.items():
+            worker.handler(name)(function)
+        started.append(SdkWorker(simulation, FIRST_WORKER + len(started), worker))
+        return started[-1]
+
+    with ExitStack() as stack:
+        for module, name, replacement in _replacements(simulation):
+            stack.enter_context(mock.patch.object(module, name, replacement))
+        try:
+            yield start
+            for one in started:
+                one.check()
+        finally:
+            for one in started:
+                one.loop.kill()
+
+
+def _replacements(simulation: Simulation) -> Iterator[tuple[object, str, object]]:
+    timeline, rng, serials = simulation.timeline, random.Random(f"{simulation.seed} sdk"), itertools.count()
+    clock = SimpleNamespace(
+        monotonic=lambda: timeline.now_s,
+        time=lambda: timeline.true_ms / 1000,
+        time_ns=lambda: timeline.true_ms * 1_000_000,
+    )
+
+    class NumberedRunner(Runner):
+        """The pool keeps its runners in a set, whose order must not depend on their addresses."""
+
+        def __init__(self) -> None:
+            super().__init__()
+            self._serial = next(serials)
+
+        def __hash__(self) -> int:
+            return self._serial
+
+    def open_channel(address: str, _credentials: None) -> object:
+        def connect(*_arguments: object, **_options: object) -> _Call:
+            return _Call(simulation, address)
+
+        return nullcontext(SimpleNamespace(stream_stream=lambda *_arguments, **_options: connect))
+
+    for name, module in list(sys.modules.items()):
+        for real, fake in ((time, clock), (random, rng)) if name.startswith("raftsched.client.worker.") else ():
+            if getattr(module, real.__name__, None) is real:
+                yield module, real.__name__, fake
+    yield link, "CreditPolicy", partial(link.CreditPolicy, clock=clock.monotonic)
+    yield link, "LoopWatch", lambda *_arguments, **_options: None
+    yield runners, "Runner", NumberedRunner
+    yield streams, "open_channel", open_channel
+    yield system, "total_suspended_s", lambda: 0.0

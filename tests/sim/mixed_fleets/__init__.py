@@ -1,0 +1,1 @@
+"""Mixed fleets: unlike jobs on unlike workers of the real SDK, with checks of shares, waits and idle slots."""

@@ -1,0 +1,27 @@
+"""Mixed fleets get fair shares, short waits and busy slots. The scheduler of level 5 fails each scenario."""
+
+import pytest
+
+from raftsched.model import levels
+from tests.sim.mixed_fleets.runner import run_mixed_fleet
+from tests.sim.mixed_fleets.scenarios import SCENARIOS
+from tests.sim.mixed_fleets.shares import fair_slots
+from tests.sim.mixed_fleets.world import Workload
+from tests.sim.world.timeline import Violation
+
+
+def test_a_seed_always_runs_alike() -> None:
+    assert run_mixed_fleet(6) == run_mixed_fleet(6)
+
+
+def test_fair_slots_follow_the_tiers_and_pass_on_what_a_cap_leaves() -> None:
+    low, light, heavy = Workload(1), Workload(1, priority=5), Workload(1, priority=5, tenant="t1")
+    capped = Workload(1, queue="b")
+    fair = fair_slots(50, [low, light, heavy, capped], {"t1": 2}, {capped: 10})
+    assert fair == {capped: 10, low: 4, light: 12, heavy: 24}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 1 + 6 * len(SCENARIOS)))
+def test_further_seeds_pass(seed: int) -> None:
+    run_mixed_fleet(seed)
