@@ -93,12 +93,14 @@ def _have_failed_already(found: ExecutionBatch) -> Mask:
 
 
 def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:
-    if any(report.still_runs):
-        stopping_handlers.add(context, leased.where(np.array(report.still_runs)[positions]).items())
     started_ms, ended_ms = run_times.bounded_each(
         context, leased["leased_ms"], arrays.ints(report.started_ms)[positions], arrays.ints(report.ended_ms)[positions]
     )
-    lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
+    has_ended = ~np.array(report.still_runs)[positions]
+    if stopped := leased.where(has_ended):
+        lease_blocks.end(context, stopped, run_times.lengths_ms(stopped, started_ms[has_ended], ended_ms[has_ended]))
+    if len(stopped) < len(leased):
+        stopping_handlers.end_leases(context, leased.where(~has_ended))
     is_snooze = np.array(report.snoozes)[positions]
     for at in is_snooze.nonzero()[0].tolist():
         detail, error = report.details[positions[at]], report.errors[positions[at]].decode()

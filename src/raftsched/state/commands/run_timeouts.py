@@ -49,8 +49,11 @@ def expire(context: ApplyContext, key: bytes) -> None:
         _defer_timeout(context, session, token, value)
     if not (over := proven):
         return
-    awaited = stopping_handlers.add(context, over) if context.level >= levels.STOPPING_HANDLERS else {}
-    lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
+    awaited = {}
+    if context.level >= levels.STOPPING_HANDLERS:
+        awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)))
+    else:
+        lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
     if context.level >= levels.EXECUTION_BLOCKS:

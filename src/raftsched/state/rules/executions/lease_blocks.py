@@ -90,6 +90,11 @@ def end(context: ApplyContext, ended: ExecutionBatch, run_ms: Ints | None = None
     `run_ms` has their run times, if their workers have reported them.
     """
     context.accounts.settle(ended, run_ms, context.now_ms)
+    end_unsettled(context, ended)
+
+
+def end_unsettled(context: ApplyContext, ended: ExecutionBatch) -> None:
+    """Like `end`, but the executions keep counting in their shares."""
     tokens = ended["token"]
     samples = arrays.last_positions(tokens)
     lease_keys = [*map(keys.lease, ended["session"][samples].tolist(), tokens[samples].tolist())]

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
@@ -48,8 +49,11 @@ def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]],
 
 def _end_lease(context: ApplyContext, lease: bytes, leased: dict[bytes, bytes], reason: int) -> None:
     """Removes executions, given as rows by key, from their lease block, and has their handlers stopped."""
-    awaited = stopping_handlers.add(context, leased.items())
-    lease_blocks.remove(context, lease, b"".join(leased))
+    if context.level >= levels.STOPPING_HANDLERS:
+        awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows([*leased], [*leased.values()]))
+    else:
+        awaited = stopping_handlers.add(context, leased.items())
+        lease_blocks.remove(context, lease, b"".join(leased))
     session, token = keys.unpack_pair(lease)
     context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason, awaited))
 

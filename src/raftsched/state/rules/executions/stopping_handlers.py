@@ -1,7 +1,7 @@
 """Lets a handler keep its places after a cancel or a run timeout has ended its lease. job_keys/holders.py frees them.
 
-From level 6 on, a *stopping handler* counts against all limits and keys of its lease. At level 5, only a cancelled
-handler counts, and only against its keys.
+From level 6 on, a *stopping handler* counts against all limits, keys and shares of its lease. At level 5, only a
+cancelled handler counts, and only against its keys.
 """
 
 from collections.abc import Iterable
@@ -9,13 +9,23 @@ from collections.abc import Iterable
 from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions import lease_blocks
 from raftsched.store import keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import key_holders
 from raftsched.store.jobs.key_holders import StoppingHandler
 
 
+def end_leases(context: ApplyContext, leased: ExecutionBatch) -> dict[int, bool]:
+    """Turns leased executions into stopping handlers, from level 6 on. Returns the value of `LeaseEnded.awaited`."""
+    context.accounts.keep_running(leased)
+    awaited = add(context, leased.items())
+    lease_blocks.end_unsettled(context, leased)
+    return awaited
+
+
 def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[int, bool]:
-    """Takes the keys and rows of executions before their leases end. Returns the value of `LeaseEnded.awaited`."""
+    """Like `end_leases` for each (key, row), but the caller ends the leases."""
     if context.level < levels.KEY_HOLDERS:
         return {}
     candidates = [_handler_of(context, *execution) for execution in leased]

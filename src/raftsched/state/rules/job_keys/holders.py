@@ -80,6 +80,7 @@ def end_session(context: ApplyContext, session: int, budget: Budget) -> bool:
 
 
 def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> None:
+    context.accounts.settle_stopped(stopped, context.now_ms)
     for one in stopped:
         context.writer.delete_many(context.tables.key_holders, [*one.rows()])
         if (one.profile or one.concurrency_key) and _has_outlasted_its_row(context, one):

@@ -13,7 +13,7 @@ An account has these columns (store/queues/account_rows.py). Times are in units 
 Only a lease that has to choose opens accounts. A cluster without a backlog therefore has none, and pays nothing here.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import compress
 
 import numpy as np
@@ -27,7 +27,8 @@ from raftsched.state.scheduler.shares.sorted_table import SortedTable
 from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints, Mask
-from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.batch import RECORD, ExecutionBatch
+from raftsched.store.jobs import key_holders
 from raftsched.store.queues.account_rows import CHARGED_MS, COLUMNS, COST, LEDGER, PEAK, ROW_BITS, SAMPLES, USED, WEIGHT
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
 from raftsched.store.writer import Writer
@@ -51,8 +52,8 @@ class Accounts:
 
     * `table` and the store differ only in the keys of `_unwritten`.
     * `_resources` has at least the resource of each account. Further ones change no decision.
-    * `_held` agrees with the stored leases for the resources in `_counted`, and has no others. It is never stored, but
-      counted when it is first needed.
+    * `_held` agrees with the stored leases and stopping handlers for the resources in `_counted`, and has no others. It
+      is never stored, but counted when it is first needed.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class Accounts:
         self._catalog = catalog
         self.read = read
         self.pools = pools
+        pools.has_stopping = lambda session: any(key_holders.handlers(writer, session))
         self.table = SortedTable(COLUMNS)
         stored = b"".join(writer.cursor(writer.tables.share_accounts).iternext(keys=False))
         records = arrays.unpack(stored).reshape(-1, 1 + COLUMNS)
@@ -138,6 +140,16 @@ class Accounts:
         for resource in self._counted:
             self.hold(self._paths(resource, started), 0, 1)
 
+    def keep_running(self, leased: ExecutionBatch) -> None:
+        """Takes the place of `settle` for handlers that outlast their leases. They count as RUNNING."""
+        if unreported := leased.where(_is_running(leased) == 0):
+            self.count_running(unreported)
+
+    def settle_stopped(self, handlers: Iterable[key_holders.StoppingHandler], now_ms: int) -> None:
+        """Like `settle`, for stopping handlers that are about to be deleted."""
+        if self._resources and (stopped := _as_running(handlers)):
+            self.settle(stopped, None, now_ms)
+
     def settle(self, ended: ExecutionBatch, run_ms: Ints | None, now_ms: int) -> None:
         """Corrects the charges of executions that are about to leave their lease blocks.
 
@@ -183,7 +195,9 @@ class Accounts:
     def _all_leased(self) -> Iterator[ExecutionBatch]:
         blocks = self._writer.cursor(self._writer.tables.leases).iternext(keys=False)
         ids = np.sort(arrays.unpack(b"".join([rows.LeaseRow.unpack(block).executions for block in blocks])))
-        return (self.read(ids[start : start + MAX_ACCOUNTS]) for start in range(0, len(ids), MAX_ACCOUNTS))
+        yield from (self.read(ids[start : start + MAX_ACCOUNTS]) for start in range(0, len(ids), MAX_ACCOUNTS))
+        if stopping := _as_running(key_holders.handlers(self._writer)):
+            yield stopping
 
     # --- storing ---
 
@@ -241,6 +255,16 @@ class _ByKey:
     def examples(self) -> Ints:
         """Returns any one of the columns that have the key."""
         return self._columns[self._starts]
+
+
+def _as_running(handlers: Iterable[key_holders.StoppingHandler]) -> ExecutionBatch:
+    """Returns records with the fields that accounts read. Handlers from level 5 have no profile, and are left out."""
+    counted = [one for one in handlers if one.profile]
+    records = np.zeros(len(counted), RECORD)
+    records["status"] = int(ExecutionState.RUNNING)
+    for field in ("session", "profile", "leased_ms"):
+        records[field] = [getattr(one, field) for one in counted]
+    return ExecutionBatch(arrays.id_range(0, len(counted)), records, {})
 
 
 def _is_running(leased: ExecutionBatch) -> Ints:

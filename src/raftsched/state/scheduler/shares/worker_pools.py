@@ -5,7 +5,7 @@ against it in another, where only other handlers or queues may run.
 """
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import repeat
 
 from raftsched.model.handler_sets import HandlerSet
@@ -29,6 +29,8 @@ class WorkerPools:
         self._pools: dict[int, int] = {}
         self._members: dict[int, set[int]] = {}
         self._has_moved = False
+        # Whether a session has handlers that outlast their leases. `Accounts` sets it.
+        self.has_stopping: Callable[[int], bool] = lambda _session: False
         for session in sessions:
             self.join(session)
         groups.on_join = self.join
@@ -44,7 +46,7 @@ class WorkerPools:
 
     def leave(self, session: int) -> None:
         if (pool := self._pools.pop(session, None)) is not None:
-            self._has_moved |= session in self._occupancy.leased
+            self._has_moved |= session in self._occupancy.leased or self.has_stopping(session)
             self._members[pool].remove(session)
             if not self._members[pool]:
                 del self._members[pool]

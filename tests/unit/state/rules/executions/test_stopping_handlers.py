@@ -83,6 +83,27 @@ def test_a_timed_out_handler_keeps_both_keys(node: Node, by: str, until: str) ->
     assert sorted(take(node).payloads) == [b"new", b"other"]
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_stopping_handlers_count_in_their_tenants_share(node: Node, restarts: bool) -> None:
+    limit(node, concurrency=4)
+    node.create(2, **TIMED)
+    slow = take(node)
+    node.create(40, tenants=("t", "other"))
+    for number in range(4):
+        leased = take(node)
+        assert [*leased.tenants] == ["other"] * 2
+        node.advance(1_000)
+        node.ack(leased.token, leased.executions)
+        if number == 0:
+            report_timeout(node, slow)
+        elif restarts:
+            node.machine.commit()
+            node.reopen()
+        node.check()
+    node.release(slow.token, slow.executions)
+    assert sorted(take(node).tenants) == ["other", "other", "t", "t"]
+
+
 def test_each_attempt_of_an_execution_has_its_own_place(node: Node) -> None:
     limit(node, concurrency=2)
     node.create(max_attempts=9)
