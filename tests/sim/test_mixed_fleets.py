@@ -2,12 +2,10 @@
 
 import pytest
 
-from raftsched.model import levels
 from tests.sim.mixed_fleets.runner import run_mixed_fleet
 from tests.sim.mixed_fleets.scenarios import SCENARIOS
 from tests.sim.mixed_fleets.shares import fair_slots
 from tests.sim.mixed_fleets.world import Workload
-from tests.sim.world.timeline import Violation
 
 
 def test_a_seed_always_runs_alike() -> None:

@@ -18,7 +18,7 @@ A lease of n executions takes these steps (`selector.py`):
 2. It divides the n slots from the top down, by *fair shares* of slot time (`shares/`). Queues have equal weights, and
    so do the lanes of a tenant. The highest priority weighs nine times as much as the lower ones together.
 3. It fits the result into the limits and keys, and divides the exhausted ones by the same shares
-   (`contended_limits.py`, `contended_keys.py`). If that leaves slots, it begins again.
+   (`contended_limits.py`, `contended_keys.py`, `reservations.py`). If that leaves slots, it begins again.
 4. Each lane gives up its oldest executions (`lanes.py`).
 
 Example: a worker with 20 free slots serves a queue in which every lane has a backlog.

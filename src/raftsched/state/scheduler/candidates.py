@@ -91,6 +91,13 @@ class Window:
                 else:
                     misses += 1
 
+    def include(self, tenants: list[int]) -> None:
+        """Fills the window from these tenants, instead of `extend_to`."""
+        for queue in map(self.ready.tenants.__getitem__, tenants):
+            if not queue.is_throttled and (own := self._open_lanes(queue)):
+                self.tenants.append(queue)
+                self.lanes.append(own)
+
     def cursors(self) -> dict[int, int]:
         """Returns where the next window begins: after the tenant LAST, unless USED is 0.
 
@@ -102,7 +109,8 @@ class Window:
         return {} if self.is_complete else {LAST: self._position, USED: max(left, 0)}
 
     def throttle_tenant(self, queue: TenantQueue) -> None:
-        self.ready.throttle_tenant(queue)
+        if not queue.is_throttled:
+            self.ready.throttle_tenant(queue)
         self._wait(tenant_slot(queue.tenant), (self.ready.unthrottle_tenant, queue.tenant))
 
     def _throttle_handlers(self) -> None:

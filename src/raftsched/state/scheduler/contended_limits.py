@@ -11,6 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from raftsched.state.scheduler.limits import Allowance, flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
@@ -39,22 +40,28 @@ class _Scope(NamedTuple):
 class LimitedLanes:
     """The limits of queues, tenants and handlers during one pass of a lease. Counts have an item for each lane."""
 
-    def __init__(self, lanes: Lanes, allowance: Allowance, accounts: Accounts) -> None:
+    def __init__(
+        self, lanes: Lanes, allowance: Allowance, accounts: Accounts, reservations: Reservations | None
+    ) -> None:
+        self._reservations = reservations
         self._lanes, self._allowance, self._accounts = lanes, allowance, accounts
         self._scopes = [*self._find_scopes()] if allowance.limited or allowance.has_default else []
         # The most that each lane could give if it were alone.
         self.supply = lanes.ready.copy()
         for scope in self._scopes:
             self.supply[scope.lanes] = np.minimum(self.supply[scope.lanes], scope.capacity[scope.limit])
-        # The divisions to charge, each with the positions of its lanes.
-        self.divisions: list[tuple[Division, Ints]] = []
+        # The divisions to charge, each with the positions of its lanes. A lane of another worker pool has -1.
+        self._divisions: list[tuple[Division, Ints]] = []
 
     def fit(self, won: Ints) -> Ints:
         """Returns counts that exceed no limit, and add up to at most as many as were `won`."""
         counts, supply = won.copy(), self.supply.copy()
         for scope in self._scopes:
             if np.count_nonzero(is_exhausted := scope.sums(counts) >= scope.capacity):
-                self.divisions += self._divide(scope, is_exhausted, supply, counts)
+                elsewhere = None
+                if self._reservations and scope.resource != Resource.RATE:
+                    elsewhere = self._reservations.lanes_elsewhere(scope.resource, scope.ids[is_exhausted])
+                self._divisions += self._divide(scope, is_exhausted, supply, counts, elsewhere)
                 divided = scope.lanes[is_exhausted[scope.limit]]
                 supply[divided] = counts[divided]
         # A later division may have moved executions under a limit that was not exhausted before.
@@ -62,8 +69,15 @@ class LimitedLanes:
             self._divide(scope, scope.sums(counts) > scope.capacity, counts.copy(), counts)
         return counts
 
+    def divisions(self, counts: Ints) -> list[tuple[Division, Ints]]:
+        """Returns the divisions that `fit` has made, each with its part of the final counts."""
+        return [(division, counts[own] * (own >= 0)) for division, own in self._divisions]
+
     def spend(self, counts: Ints) -> set[int]:
         """Subtracts the counts from the allowance, and returns the slots of the limits that they exhaust."""
+        for scope in self._scopes:
+            if self._reservations:
+                self._reservations.note_used(scope.resource, scope.ids[scope.sums(counts) > 0])
         return {
             slot
             for scope in self._scopes
@@ -71,21 +85,34 @@ class LimitedLanes:
             if count and not self._allowance.spend(slot, count)
         }
 
-    def _divide(self, scope: _Scope, is_wanted: Mask, supply: Ints, counts: Ints) -> list[tuple[Division, Ints]]:
+    def _divide(
+        self, scope: _Scope, is_wanted: Mask, supply: Ints, counts: Ints, elsewhere: Lanes | None = None
+    ) -> list[tuple[Division, Ints]]:
         """Divides the capacity of the flagged limits, as far as several lanes compete for it. Changes `counts`."""
-        is_contended = is_wanted & (scope.sums(supply) > scope.capacity)
+        is_contended = is_wanted if elsewhere else is_wanted & (scope.sums(supply) > scope.capacity)
         if not len(limits := is_contended.nonzero()[0]):
             return []
         is_own = is_contended[scope.limit] & (supply[scope.lanes] > 0)
-        own, ids = scope.lanes[is_own], scope.ids[limits]
+        own, ids, (_, ledger) = scope.lanes[is_own], scope.ids[limits], runs_of(scope.limit[is_own])
+        lanes, supply = self._lanes.take(own), supply[own]
+        if elsewhere:
+            lanes = Lanes._make(map(np.concatenate, zip(lanes, elsewhere, strict=True)))
+            ledger = ids.searchsorted(getattr(lanes, scope.resource.name.lower()))
+            order = np.lexsort((lanes.oldest, lanes.tenant, lanes.rank, lanes.queue, ledger))
+            own = np.append(own, np.full(len(elsewhere.ready), -1))[order]
+            lanes, ledger, supply = lanes.take(order), ledger[order], np.append(supply, elsewhere.ready)[order]
         ledger_keys = np.where(
             [self._allowance.is_bound_by_concurrency(scope.slots[at]) for at in limits.tolist()],
             ledgers_of(scope.resource, ids),
             ledgers_of(Resource.RATE, ledgers_of(scope.resource, ids)),
         )
         self._accounts.prepare(scope.resource)
-        division, (_, ledger) = Division(self._accounts, ledger_keys), runs_of(scope.limit[is_own])
-        counts[own] = division.among(ledger, self._lanes.take(own), supply[own], scope.capacity[limits])
+        division = Division(self._accounts, ledger_keys)
+        won = division.among(ledger, lanes, supply, scope.capacity[limits])
+        counts[own[own >= 0]] = won[own >= 0]
+        if self._reservations and len(places := limits[ledger].repeat(won * (own < 0))):
+            by_slot = {scope.slots[at]: count for at, count in arrays.counts_by_value(places).items()}
+            self._reservations.reserve(scope.resource, scope.ids[arrays.distinct(places)], by_slot)
         return [(division, own)]
 
     def _find_scopes(self) -> Iterator[_Scope]:

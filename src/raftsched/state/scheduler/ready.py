@@ -286,6 +286,11 @@ class ReadyQueue:
         Selector(self, selection, queues, handlers, session).take(limit)
         return selection
 
+    def unpaused_queues(self) -> list[tuple[int, str]]:
+        """Returns (id, name) for the queues that have lanes and are not paused, in order."""
+        named = ((queue, self._catalog.queue_name(queue)) for queue in sorted(self._queues))
+        return [(queue, name) for queue, name in named if name not in self._stats.pauses]
+
     def open_priorities(self, queue: int, allowance: Allowance) -> Mapping[int, TenantQueues]:
         """Returns a queue's priorities by rank. If its limit is exhausted, throttles the queue and returns none."""
         if queue not in self._queues:

@@ -1,8 +1,7 @@
 """Chooses the executions of one lease, and takes them out of their lanes. The package's docstring has the steps."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Protocol
 
 import numpy as np
 
@@ -11,38 +10,22 @@ from raftsched.state.scheduler import breaker_probes, candidates, key_queues
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
-from raftsched.state.scheduler.cursors import SHARED, Cursors
-from raftsched.state.scheduler.key_queues import KeyQueues
+from raftsched.state.scheduler.cursors import SHARED
 from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
-from raftsched.state.scheduler.limits import Allowance, tenant_slot
+from raftsched.state.scheduler.limits import tenant_slot
+from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.selection import Selection
 from raftsched.state.scheduler.shares import ledgers
-from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource
 from raftsched.state.scheduler.shares.rule import WHOLE
 from raftsched.state.scheduler.shares.tiers import Division
+from raftsched.state.scheduler.source import Source
 from raftsched.state.scheduler.tenant_queues import TenantQueues
-from raftsched.state.scheduler.throttles import Waiter
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
 
-# Each pass takes something, and nearly all leases need only one or two. This bounds the work of the others.
+# Each pass takes or reserves something, and nearly all leases need only one or two. This bounds the work of the others.
 _MOST_PASSES = 32
-
-
-class Source(Protocol):
-    """The parts of ReadyQueue (ready.py) that a selection needs."""
-
-    suspicion: int
-    accounts: Accounts
-    cursors: Cursors
-    key_queues: KeyQueues
-
-    def open_priorities(self, queue: int, allowance: Allowance) -> Mapping[int, TenantQueues]: ...
-    def wait(self, queue: int, allowance: Allowance, slot: int, waiter: Waiter) -> None: ...
-    def read_records(self, ids: Ints) -> Records: ...
-    def can_run(self, handlers: HandlerSet, records: Records) -> Mask: ...
-    def readmit(self, popped: Records, allowance: Allowance) -> None: ...
 
 
 class Selector:
@@ -55,6 +38,9 @@ class Selector:
         self._selection, self._allowance = selection, selection.allowance
         self._queues, self._handlers, self._session = queues, handlers, session
         self._pool = source.accounts.pools.of_lease(session, handlers)
+        self._reservations = None
+        if source.accounts.pools.are_several and not source.suspicion:
+            self._reservations = Reservations(source, self._allowance, queues, handlers, self._pool)
         # What the earlier passes have taken. The accounts count it as held until the selection is complete.
         self._held: list[tuple[Ints, Ints]] = []
 
@@ -72,6 +58,8 @@ class Selector:
             left = limit - sum(map(len, selection.parts.values())) // ENTRY_BYTES
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
+        if self._reservations and self._reservations.slots:
+            self._source.limits_eased(self._reservations.slots)
         order = sorted(selection.parts, key=lambda place: (self._queues.index(place[0]), place[1]))
         selection.parts = {place: selection.parts[place] for place in order}
 
@@ -112,10 +100,10 @@ class Selector:
         found = Candidates(windows, allowance)
         if allowance.circuits:
             breaker_probes.rotate_ages(found.lanes, allowance)
-        limits = LimitedLanes(found.lanes, allowance, self._accounts)
+        limits = LimitedLanes(found.lanes, allowance, self._accounts, self._reservations)
         won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted) if slots else limits.supply
         counts, served = self._pop(found, limits.fit(won), limits)
-        served += [(division, counts[own]) for division, own in limits.divisions]
+        served += limits.divisions(counts)
         return [*served, (slots, counts)] if slots else served
 
     def _ledger(self) -> Ints:

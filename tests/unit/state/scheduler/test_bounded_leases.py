@@ -188,9 +188,12 @@ def test_many_cursors_of_a_former_worker_group_go_with_their_tenants(
     assert not node.table("ready_cursors")
 
 
-def run_with_shared_keys(node: Node, rng: random.Random) -> None:
+def run_with_shared_keys(node: Node, rng: random.Random, *, reserves: bool) -> None:
     sessions, held = [open_with(node, *handlers) for handlers in ("fg", "f", "g")], []
+    if reserves:
+        node.do(command_pb2.SetSlots(sessions=[{"session": one, "slots": 8} for one in sessions]))
     for _ in range(80):
+        node.advance(150)
         tenants = rng.sample(names(12), rng.randint(1, 12))
         keyed = {"concurrency_key": rng.choice("abcdef"), "concurrency_limit": rng.choice([1, 1, 3])}
         settings = {"handler": rng.choice("fg"), "priority": rng.choice([0, 0, 1]), **rng.choice([keyed] * 5 + [{}])}
@@ -204,7 +207,8 @@ def run_with_shared_keys(node: Node, rng: random.Random) -> None:
             )
         session, limit = rng.choice(sessions), rng.choice([1, 4, 50])
         held.append(node.lease(session, limit))
-        assert len(held[-1].executions) == limit or not node.machine.leasable(QUEUE, node.machine.handlers_of(session))
+        if len(held[-1].executions) < limit and not reserves:
+            assert not node.machine.leasable(QUEUE, node.machine.handlers_of(session))
         while held and rng.random() < 0.6:
             block = held.pop(rng.randrange(len(held)))
             rng.choice([node.ack, node.release])(block.token, block.executions)
@@ -220,7 +224,7 @@ def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     for module, name in bounds:
         monkeypatch.setattr(module, name, seed % 3)
     monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 1 if seed % 2 else 16)
-    run_with_shared_keys(node, random.Random(seed))
+    run_with_shared_keys(node, random.Random(seed), reserves=node.machine.level >= levels.FAIR_SHARES and seed % 2 == 0)
     for module, name in bounds:
         monkeypatch.setattr(module, name, 1_000)
     other = Node(tmp_path / "other", level=node.machine.level)

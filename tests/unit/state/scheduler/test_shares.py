@@ -8,9 +8,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.scheduler import candidates
+from raftsched.state.scheduler import candidates, reservations
 from raftsched.state.scheduler.shares import accounts
-from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_TENANT
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node, replayed
 from tests.unit.state.support.slots import Worker, add_backlog
@@ -135,6 +135,34 @@ def test_a_limit_is_divided_whatever_else_its_tenants_run(node: Node, slots: int
     add_backlog(node, "b", 100, 1_000, tenant="b")
     add_backlog(node, "other", 200, 1_000, tenant="a", handler="other")
     assert Worker(node, slots).run(20_000) == pytest.approx({"a": 0.5, "b": 0.5, "other": slots - 1}, abs=0.06)
+
+
+@pytest.mark.parametrize(
+    ("scope", "name", "queue", "handler"),
+    [
+        (LIMIT_SCOPE_TENANT, "t", "other", "g"),
+        (LIMIT_SCOPE_HANDLER, "h", "other", "h"),
+        (LIMIT_SCOPE_QUEUE, QUEUE, QUEUE, "g"),
+    ],
+)
+def test_a_limit_is_divided_among_services_while_their_workers_ask(
+    node: Node, scope: int, name: str, queue: str, handler: str
+) -> None:
+    put(node, scope, name, concurrency=4)
+    node.create(50, tenant="t")
+    node.create(50, tenant="t", queue=queue, handler=handler)
+    node.fire()
+    slow, quick = Worker(node, 10).session, Worker(node, 10, queue).session
+    node.batch(*[command_pb2.NameHandlers(session=one, handlers=[own]) for one, own in ((slow, "h"), (quick, handler))])
+    assert len(node.lease(slow, 10).jobs) == 2
+    for _ in range(5):
+        leased = node.lease(quick, 10, queue)
+        assert len(leased.jobs) == 2
+        node.advance(1_000)
+        node.ack(leased.token, leased.executions)
+        assert not node.lease(slow, 8).jobs
+    node.advance(reservations.PATIENCE_MS)
+    assert len(node.lease(slow, 8).jobs) == 2
 
 
 def test_a_rate_is_divided_by_starts(node: Node) -> None:

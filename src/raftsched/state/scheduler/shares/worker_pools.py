@@ -75,6 +75,19 @@ class WorkerPools:
             return sum([occupancy.pools[session].slots for session in members])
         return sum(map(occupancy.slots.get, members, map(occupancy.leased.get, members, repeat(0))))
 
+    @property
+    def are_several(self) -> bool:
+        return len(self._members) > 1 or bool(self._occupancy.pools)
+
+    def groups_with_room(self, queue: str) -> list[HandlerSet]:
+        """Returns the handlers of those worker groups of a queue in which a worker has a free slot."""
+        groups, leased, slots = self._groups, self._occupancy.leased, self._occupancy.slots
+        return [
+            handlers
+            for handlers in groups.serving(queue)
+            if any(leased.get(session, 0) < slots.get(session, 0) for session in groups.members(queue, handlers))
+        ]
+
     def has_stated_slots(self, session: int) -> bool:
         return session in self._occupancy.slots
 
