@@ -29,7 +29,7 @@ from raftsched.state.scheduler import baselines
 from raftsched.state.scheduler.circuits import flow_parts
 from raftsched.state.scheduler.limits import flow_slot, handler_slot, queue_slot, tenant_slot
 from raftsched.store import arrays
-from raftsched.store.arrays import Mask
+from raftsched.store.arrays import Mask, Records
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Baseline, Circuit
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
@@ -39,6 +39,8 @@ from raftsched.store.queues.outlier_rows import Pool
 MIN_FAILURES, MIN_FAILURES_WITHOUT_SUCCESS = 10, 100
 # A success cancels this many failures, so a score grows only while more than two attempts in three fail.
 _SUCCESS_WEIGHT = 2
+# It also cancels up to this many of its own earlier failures, so jobs that always need a retry keep their rate.
+_OWN_FAILURES = 2
 # The lowest pace, per 1,000 s.
 _MIN_RATE = 100
 # The interval between probes is a quarter of the time for which the breaker has been open, within these bounds.
@@ -82,23 +84,23 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
         if circuit.rate:
             is_slowed[own] = is_paced[recent] = True
         if len(recent):
-            _add_successes(context, slot, len(recent), ended.records["leased_ms"].item(recent[0]))
+            _add_successes(context, slot, ended.records.take(recent))
     if eased:
         baselines.grow(circuits, columns["handler"][is_paced])
         context.limits_eased(eased)
     return is_slowed
 
 
-def _add_successes(context: ApplyContext, slot: int, count: int, leased_ms: int) -> None:
-    circuits = context.limits.circuits
+def _add_successes(context: ApplyContext, slot: int, records: Records) -> None:
+    circuits, count = context.limits.circuits, len(records)
     circuit = circuits.by_slot[slot]
-    circuit.score -= _SUCCESS_WEIGHT * count
+    circuit.score -= _SUCCESS_WEIGHT * count + int(np.minimum(arrays.ints(records["failures"]), _OWN_FAILURES).sum())
     if circuit.opened_ms and circuit.probes >= _CONFIRMING_PROBES and count == 1:
         circuit.is_confirmed = 1
     elif circuit.opened_ms:
         circuit.false_alarms = 0 if circuit.is_confirmed else circuit.false_alarms + 1
         circuit.opened_ms = circuit.is_confirmed = circuit.probe_turn = 0
-        if not _took_time(context, leased_ms):
+        if not _took_time(context, records["leased_ms"].item(0)):
             circuit.score = 0
     if circuit.score <= 0:
         circuits.remove([slot])
@@ -146,16 +148,16 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
     if context.level < levels.CIRCUITS:
         return []
     columns = context.catalog.columns(ended["profile"])
-    tally = _Tally(context, arrays.counts_by_value(columns["handler"]))
+    counter = _FailureCounter(context, arrays.counts_by_value(columns["handler"]))
     fields = ended["session"], ended["token"], ended["leased_ms"], ~ended.has_tail
     leases = map(_Lease, *(column.tolist() for column in fields))
     each = enumerate(zip(details, columns.settings(), columns["tenant"].tolist(), leases, strict=True))
     spared = [
         at
         for at, (failure, settings, tenant, lease) in each
-        if may_be_outage(settings, failure) and tally.add(settings, tenant, lease)
+        if may_be_outage(settings, failure) and counter.add(settings, tenant, lease)
     ]
-    tally.store()
+    counter.store()
     return spared
 
 
@@ -174,7 +176,7 @@ class _Lease(NamedTuple):
     is_first: bool
 
 
-class _Tally:
+class _FailureCounter:
     """The circuits that one batch of failures changes. `store` writes each of them once."""
 
     def __init__(self, context: ApplyContext, ended_by_handler: dict[int, int]) -> None:

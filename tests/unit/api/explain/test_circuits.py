@@ -34,6 +34,7 @@ async def test_why_names_the_pace(api: Api) -> None:
         leased = api.core.lease(api.core.open_session(), limit=100)
         api.core.now_ms += 5
         api.core.fail(leased, permanent=False)
+        assert (await client.explain(101)).reason == "HANDLER_PACED"
         assert "handler h fail, so it is paced at 100.0 starts a second" in (await client.explain(101)).summary
 
 
