@@ -4,7 +4,7 @@ a new level.
 
 import json
 import shutil
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -97,7 +97,8 @@ def test_either_release_leads_the_other_under_load(cluster: MixedCluster, releas
         cluster.operate("transfer", number)
         load.wait_progress()
     for address in cluster.addresses.values():
-        with SyncClient([address]) as client, pytest.raises(NodeTooOld):
+        outcome = nullcontext() if release.has("0.5.0") else pytest.raises(NodeTooOld)
+        with SyncClient([address]) as client, outcome:
             client.publish_broadcasts([Broadcast("topic", b"")])
     load.wait_progress()
     load.finish()
