@@ -79,3 +79,13 @@ def test_a_page_has_fifty_rows_despite_short_responses(visitor: Visitor, shop: S
     expect(visitor.row("")).to_have_text([re.compile(f"{name}-01"), re.compile(f"{name}-00")])
     visitor.page.unroute_all(behavior="ignoreErrors")
     shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"name_contains": name})
+
+
+def test_an_ejected_worker_is_shown_with_its_handlers(visitor: Visitor, shop: Shop) -> None:
+    # A worker that is really broken would fail the jobs of the other tests on this cluster.
+    listed = shop.get("workers")
+    assert listed["items"][0]["ejected_handlers"] == []
+    listed["items"][0]["ejected_handlers"] = ["mail.send"]
+    visitor.page.route("**/api/workers?*", lambda route: route.fulfill(json=listed))
+    visitor.open(shop.url, "workers")
+    visitor.sees("Ejected", within=visitor.row("Gets only probes of mail.send"))

@@ -3,12 +3,15 @@
 from datetime import timedelta
 
 from raftsched.api.metrics import job_families
-from raftsched.client import JobSpec, RetryPolicy
+from raftsched.client import HealthProblem, JobSpec, RetryPolicy
 from raftsched.internal.v1.command_pb2 import Command, LeaseMany, LeaseShare, OpenSession
 from raftsched.state.results import Leased, LeasedMany, SessionOpened
 from tests.unit.api.explain.support import checked, why
 from tests.unit.api.harness import Harness
-from tests.unit.api.health.test_verdict import problems
+
+
+async def problems(harness: Harness) -> tuple[HealthProblem, ...]:
+    return (await harness.client.health(linearizable=True)).problems
 
 
 def connect(harness: Harness, name: str) -> int:
@@ -52,4 +55,4 @@ async def test_an_ejected_worker_is_named_in_place_of_the_handler_until_it_recov
     assert samples == [({"worker": "web-2"}, 1)]
 
     core.succeed(probe(harness, bad))
-    assert await problems(harness, "WORKER_EJECTED") == []
+    assert [one.kind for one in await problems(harness)] == ["FAILING"]
