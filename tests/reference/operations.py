@@ -402,8 +402,10 @@ def work(world: World, step: Step) -> None:
 def _lease(world: World, step: Step, limit: int) -> list[Execution]:
     """Allocates up to `limit` executions to the workers, and starts them."""
     many = command_pb2.LeaseMany(queues=["default"])
-    for at, session in enumerate(world.sessions):
-        many.shares.add(session=session, limit=len(range(at, limit, len(world.sessions))))
+    # Random failures can eject a worker. Like the lease planner, this then asks for the others.
+    sessions = [one for one in world.sessions if one not in world.node.machine.ejections] or world.sessions
+    for at, session in enumerate(sessions):
+        many.shares.add(session=session, limit=len(range(at, limit, len(sessions))))
     leases = world.node.apply_as(LeasedMany, command_pb2.Command(lease_many=many)).leases.values()
     by_id = {one.id: one for one in world.model.executions()}
     turns = zip_longest(*(leased.executions for leased in leases))

@@ -254,6 +254,14 @@ def test_a_general_outage_blames_only_the_worker_that_stays_broken_after_it(flee
     assert fleet.ever_ejected == fleet.blamed() == {workers[2].session}
 
 
+def test_an_outage_among_many_tenants_does_not_eject_the_largest_worker(fleet: Fleet) -> None:
+    fleet.add(always, slots=4)
+    fleet.add(always, slots=16)
+    fleet.send(20, tenants=[f"t{number}" for number in range(20)])
+    fleet.run(0.5)
+    assert not fleet.ever_ejected
+
+
 def test_a_tenants_bad_jobs_do_not_eject_the_only_worker_with_free_slots(fleet: Fleet) -> None:
     fleet.run_ms = HOUR_MS
     fleet.add()

@@ -179,7 +179,7 @@ class _Comparison:
         }
         healthy = members.difference(context.outliers.ejections.by_pool.get(pool, ()))
         for session, windows in context.outliers.windows.by_pool.get(pool, {}).items():
-            if _exceeds(windows.get(tenant) or windows.get(_OTHER_TENANTS), threshold):
+            if _fails_too(windows, tenant, threshold):
                 healthy.discard(session)
         return nsmallest(_SAMPLED_WORKERS, healthy) if 2 * len(healthy) >= len(members) else []
 
@@ -298,6 +298,13 @@ def _newest_leases(context: ApplyContext, session: int) -> Mapping[Pool, tuple[I
     leased_ms = arrays.ints([block.leased_ms for block in blocks]).repeat([len(block.profiles) for block in blocks])
     tenants, pools = _tenants(columns), sorted({*map(_pool_of, columns.counts)})
     return {pool: (leased_ms[in_pool], tenants[in_pool]) for pool, in_pool in _by_pool(columns, pools)}
+
+
+def _fails_too(windows: Mapping[int, Window], tenant: int, threshold: tuple[int, int]) -> bool:
+    """An outage among many tenants begins with one failure in each window, so the number of windows counts too."""
+    if _exceeds(windows.get(tenant) or windows.get(_OTHER_TENANTS), threshold):
+        return True
+    return tenant == _OTHER_TENANTS and sum([not one.successes for one in windows.values()]) >= threshold[0]
 
 
 def _exceeds(window: Window | None, threshold: tuple[int, int]) -> bool:
