@@ -23,6 +23,16 @@ def final_progress(cluster: WorkerCluster) -> dict[int, bytes]:
     return {note.execution_id: note.progress.value for fail in cluster.all_messages("fail") for note in fail.notes}
 
 
+@rule("W60")
+async def test_credit_states_the_slots_and_none_during_a_stop(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        await cluster.hold(1)
+        assert {credit.slots for credit in cluster.all_messages("credit")} == {SLOTS}
+        cluster.program.process.terminate()
+        await cluster.until(lambda: not cluster.all_messages("credit")[-1].slots)
+        assert cluster.all_messages("credit")[-1].HasField("slots")
+
+
 @rule("W32")
 async def test_a_stopping_worker_finishes_reports_and_says_goodbye(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:

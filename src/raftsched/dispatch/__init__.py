@@ -7,6 +7,7 @@ executions that it asks for.
 * When to fire due jobs: `fire_loop`, and `fire_ahead` during a backlog.
 * Which node fires each shard: `leader_duties`.
 * Serving the workers: `rounds`, with `merging` for their reports, `lease_planner` and `lease_pace` for their leases.
+* Which worker gets an execution: `placement`.
 * How often workers should send, and whether the node is overloaded: `load`.
 * The workers' connections, on the event loop: `worker_stream`, `worker_messages`, `worker_hub`.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,

@@ -12,7 +12,7 @@ rivals for long.
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 import numpy as np
@@ -31,11 +31,12 @@ FIRST_ABSENCE_S, _LONGEST_ABSENCE_S = 2.0, 300.0
 # A worker that has left a retry to others is no rival for this long. Otherwise they might leave the retry to it.
 _LEFT_RETRY_MS = 250
 # A lease costs much more than an execution, so a token bucket bounds how finely a node divides. Each lease takes a
-# token, and so does looking at this many rivals. Rivals count only while the bucket is at least half full, and while it
-# is empty, a lease has _COARSE_SIZE executions on average.
+# token, and so does looking at this many rivals. While the bucket is less than half full, the node compares only a
+# sample of its own streams. While it is empty, a lease has _COARSE_SIZE executions on average.
 _TOKENS_PER_S, _MOST_TOKENS = 200, 2_000
-_RIVALS_PER_TOKEN = 200
+_RIVALS_PER_TOKEN = 40
 _COARSE_SIZE = 16
+_LEAST_SAMPLE = 16
 _FULL_LOAD = 1 << 24
 
 
@@ -96,15 +97,20 @@ class Placement:
         """Returns the part of the work for a group's available streams. Among equals, the first stream is preferred."""
         self._tokens = min(max(0, self._tokens) + (now_s - self._refilled_s) * _TOKENS_PER_S, _MOST_TOKENS)
         self._refilled_s = now_s
-        with_room = ((one, self._own_room(one, free)) for one in streams if (free := one.free_slots))
-        own = dict(islice(with_room, work.most + 1))
-        if work.most < len(own) <= self._tokens and not any(room.occupied for room in own.values()):
+        with_room = ((one, free) for one in streams if (free := one.free_slots))
+        offers = dict(islice(with_room, work.most + 1))
+        if work.most < len(offers) <= self._tokens and not any(self._own_room(*one).occupied for one in offers.items()):
             # No worker has a lower load than an idle one. So a lone job costs the same in a fleet of any size.
-            *chosen, runner_up = own
+            *chosen, runner_up = offers
             self._tokens -= len(chosen)
             return Division(dict.fromkeys(chosen, 1), runner_up if len(chosen) == 1 else None)
-        own.update(with_room)
-        rivals = self._rivals(group, work, {room.session: room for room in own.values()}, now_s)
+        is_busy = 2 * self._tokens < _MOST_TOKENS
+        offers = _sample(chain(offers.items(), with_room), work.most) if is_busy else offers | dict(with_room)
+        is_patient = not is_busy and now_s - group.waiting_since_s < 2 * PATIENCE_S
+        if not is_patient and sum(offers.values()) < work.likely:
+            return Division(None)
+        own = {one: self._own_room(one, free) for one, free in offers.items()}
+        rivals = self._rivals(group, work, {room.session: room for room in own.values()}, now_s) if is_patient else []
         rooms = [*own.values(), *rivals]
         if rivals and self._machine.has_limits():
             # A limit may admit far less than is leasable, and the fastest node would get all of that. So the work is
@@ -160,8 +166,6 @@ class Placement:
 
     def _rivals(self, group: Group, work: Work, own: Mapping[int, Room], now_s: float) -> list[Room]:
         """Returns the free slots that could take the work, apart from the group's `own`, which are given by session."""
-        if now_s - group.waiting_since_s >= 2 * PATIENCE_S or 2 * self._tokens < _MOST_TOKENS:
-            return []
         sessions, handlers = self._able_sessions(group, work)
         self._tokens -= len(sessions) / _RIVALS_PER_TOKEN
         pools, rooms = self._machine.occupancy.pools, []
@@ -227,6 +231,17 @@ class Placement:
 
     def review(self) -> None:
         self._absences = {one: absence for one, absence in self._absences.items() if one in self._machine.sessions}
+
+
+def _sample(offers: Iterator[tuple[Stream, int]], count: int) -> dict[Stream, int]:
+    """Returns the first streams with their free slots, until there are two slots to choose from for each execution."""
+    sample, total = {}, 0
+    for stream, free in offers:
+        sample[stream] = free
+        total += free
+        if total >= 2 * count and len(sample) >= _LEAST_SAMPLE:
+            break
+    return sample
 
 
 def _load(room: Room) -> int:

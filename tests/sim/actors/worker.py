@@ -36,6 +36,7 @@ RELEASE_DROPPED_US = 3 * SECOND_US
 # Handlers stop at most this long before the session may expire.
 MARGIN_US = SECOND_US
 # These parts of an exchange wait for the interval, and for at most LONGEST_PACE_US for earlier confirmations.
+SLOT_POOL = worker_pb2.SlotPool(handlers=["flaky", ONCE], slots=CONCURRENCY - 1)
 ROUTINE = ("ack", "fail", "started", "credit")
 LONGEST_PACE_US = SECOND_US
 # How often a worker that waits for a condition checks it.
@@ -224,6 +225,8 @@ class SimWorker:
             # Such a session's queues change with its streams.
             hello.queues.append("spare")
         hello.uses_exchanges = self._uses_exchanges
+        if self._states_slots:
+            hello.slot_pool.CopyFrom(SLOT_POOL)
         self._send(stream, worker_pb2.WorkerMessage(hello=hello))
 
         def no_welcome() -> None:
@@ -423,10 +426,17 @@ class SimWorker:
         if room > home.unused_credit:
             self._set_credit(home, room, prefetch=min(room, PREFETCH))
 
+    @property
+    def _states_slots(self) -> bool:
+        """Whether the worker states its slots and has a slot pool, unlike a worker of 0.5.0."""
+        return self._uses_exchanges and (self.number + self.life) % 2 == 0
+
     def _set_credit(self, stream: Stream, unused: int, prefetch: int = 0) -> None:
         """Raises the stream's unused credit, or with 0 withdraws it."""
         stream.credit = stream.received + unused
         credit = worker_pb2.Credit(total=stream.credit, withdraw=not unused, prefetch=prefetch)
+        if self._states_slots:
+            credit.slots, credit.pool_total = CONCURRENCY, stream.pool_received + SLOT_POOL.slots
         self._send(stream, worker_pb2.WorkerMessage(credit=credit))
 
     def _leased(self, stream: Stream, batch: worker_pb2.LeaseBatch) -> None:
@@ -436,6 +446,9 @@ class SimWorker:
         decoded = {leased.execution: (leased.handler, leased.tenant) for leased in executions}
         self._ledger.leases.received(self.session, batch.token, decoded)
         stream.received += len(executions)
+        if batch.is_pooled:
+            self._ledger.count("batches for slot pools")
+            stream.pool_received += len(executions)
         for leased in executions:
             execution = leased.execution
             self._ledger.granted.add((batch.token, execution))

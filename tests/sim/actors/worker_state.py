@@ -82,6 +82,7 @@ class Stream:
     # Running totals: the executions that the worker has asked for, and those that it has got.
     credit: int = 0
     received: int = 0
+    pool_received: int = 0
     # Without exchanges: the credit that this stream has outstanding, including received executions that the worker has
     # no capacity for yet.
     load: int = 0

@@ -7,6 +7,7 @@ from unittest import mock
 
 from raftsched.dispatch import lease_planner, rounds
 from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.placement import Division
 from raftsched.dispatch.ports import Proposal
 from raftsched.state.results import Leased, Result
 
@@ -16,9 +17,9 @@ def serves_each_worker_alone() -> Iterator[None]:
     """Each report, heartbeat and lease is a command of its own, and nothing bounds the number of leases."""
     commands = LeasePlanner._commands
 
-    def singly(planner: LeasePlanner, group: Any, shares: Mapping[Any, int], _likely: int) -> Iterator[Proposal]:
+    def singly(planner: LeasePlanner, group: Any, shares: Mapping[Any, int], *_rest: object) -> Iterator[Proposal]:
         for stream, limit in shares.items():
-            yield from commands(planner, group, {stream: limit}, limit)
+            yield from commands(planner, group, {stream: limit}, limit, Division(None))
 
     def choose_all(_planner: LeasePlanner, group: Any, *_bounds: object, **_options: object) -> dict[Any, int]:
         return {stream: stream.limit for stream in group.available}

@@ -105,6 +105,18 @@ def test_workers_fill_in_proportion_to_their_slots(fleet: Fleet, size: int) -> N
     assert fleet.loads() == [1, 1, 10, 50]
 
 
+def test_a_busy_node_makes_few_leases_until_it_has_rested(fleet: Fleet) -> None:
+    for _ in range(20):
+        fleet.add(0)
+    placement = fleet.planners[0]._placement
+    placement._tokens, placement._refilled_s = 0, fleet.clock.now_s
+    fleet.send(64)
+    assert [len(one.executions) for one in fleet.leases] == [16] * 4
+    fleet.clock.now_s += 10
+    fleet.send(64)
+    assert fleet.loads() == [16] * 4 + [4] * 16
+
+
 def test_a_new_worker_catches_up_first(fleet: Fleet) -> None:
     fleet.add(0)
     fleet.send(30)

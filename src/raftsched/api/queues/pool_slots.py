@@ -3,8 +3,9 @@
 An autoscaler divides the demand by one worker's slots, so this cap keeps the pool at its size. The number of leased
 executions would not: prefetching raises it to several times the slots, and a node that starves its workers lowers it.
 
-Workers do not declare their slots, but a worker has at least as many as:
+Workers before 0.6.0 do not state their slots, but a worker has at least as many as:
 
+* the number that the cluster has stored, from level 6 on
 * the most free slots that it has offered to any one node, which is all of them when it starts or runs out of work
 * its leased executions, unless it prefetches. This covers a worker that has been busy ever since it reconnected.
 """
@@ -27,5 +28,6 @@ def overload_cap(view: View, machine: Machine, queues: Iterable[str], reports: S
     for session in {one for queue in queues for one in machine.queues.worker_groups.sessions_of(queue)}:
         if (worker := get_worker(view, session)) is not None and not worker.row.draining:
             most_free = max(report.most_free.get(session, 1) for report in reports)
+            most_free = max(most_free, machine.occupancy.slots.get(session, 0))
             slots += most_free if session in prefetching else max(most_free, worker.leased)
     return min(max(slots, 1), _MAX_CAP)

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.inputs.validate import check_hello
 from raftsched.internal.v1.command_pb2 import POOLING_POOLED, CloseSession, LeaseMany, NameHandlers, SetSlots
-from raftsched.model.errors import InvalidField
-from raftsched.v1.worker_pb2 import SlotPool
+from raftsched.model.errors import InvalidField, ProtocolViolation
+from raftsched.v1.worker_pb2 import Hello, SlotPool
 from tests.unit.state.support.machines import QUEUE, Node
 
 POOL = SlotPool(handlers=["p"], slots=2)
@@ -41,6 +42,9 @@ def test_occupancy_survives_a_restart_but_not_the_session(node: Node) -> None:
 def test_an_empty_pool_is_refused(node: Node, pool: SlotPool, field: str) -> None:
     error = node.refused(InvalidField, NameHandlers(session=node.open_session(), slot_pool=pool))
     assert error.field == f"slot_pool.{field}"
+    with pytest.raises(ProtocolViolation) as refused:
+        check_hello(Hello(worker="w", queues=[QUEUE], slot_pool=pool))
+    assert refused.value.field == f"hello.slot_pool.{field}"
 
 
 def test_level_5_ignores_a_pool(tmp_path: Path) -> None:
