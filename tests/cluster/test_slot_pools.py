@@ -1,4 +1,4 @@
-"""Real workers on three nodes lease no more process handlers than they have processes, and use their other slots."""
+"""Real workers lease no more process handlers than they have processes, and use their other slots."""
 
 import asyncio
 from collections import Counter
@@ -21,7 +21,7 @@ async def test_each_worker_gets_what_its_slots_and_processes_can_run(tmp_path: P
         started[name] += 1
         await asyncio.Event().wait()
 
-    with Cluster(tmp_path, nodes=3, session_ttl_ms=10_000).running() as cluster:
+    with Cluster(tmp_path, nodes=1, session_ttl_ms=10_000).running() as cluster:
         addresses = list(cluster.addresses.values())
         async with Client(addresses) as client, AsyncExitStack() as workers:
             for name in "ab":

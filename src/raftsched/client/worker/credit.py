@@ -26,8 +26,8 @@ _MIN_SAMPLES = 32
 _RECENT_S = 1.0
 # Prefetching ends when no handler has finished for this long.
 _BURST_OVER_S = 2.0
-# How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, but it covers all
-# handlers, so a longer time would starve those that need no process.
+# How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, as they do below level
+# 6. It covers all handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
 # The most slots that a worker states.
 MAX_SLOTS = 1_000_000

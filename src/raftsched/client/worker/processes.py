@@ -91,8 +91,8 @@ class HandlerProcesses:
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
-        # The running totals of ended attempts, and of the time for which they have occupied a process.
-        self.finished, self.occupied_s = 0, 0.0
+        # The running totals of successful attempts, and of the time for which all ended attempts have occupied a process.
+        self.succeeded, self.occupied_s = 0, 0.0
 
     @cached_property
     def _drain_pipe(self) -> "tuple[system.PipeEnd, system.PipeEnd]":
@@ -132,12 +132,12 @@ class HandlerProcesses:
             raise
         finally:
             del self._busy[context]
-            self.finished += 1
             self.occupied_s += time.monotonic() - began_s
         if outcome is None:
             self._idle.insert(0 if child.is_starting else len(self._idle), child)
             raise ReportedFailure(_STARTING)
         child.jobs += 1
+        self.succeeded += outcome.report is None
         if self._recycling.is_due(context.handler, child.jobs, outcome.memory_bytes):
             # A thread waits for the process to exit, because waiting here would count towards the attempt's run
             # timeout. The thread is not a daemon, so an exiting worker waits for it instead of killing the process.

@@ -175,8 +175,8 @@ class RunnerPool:
 
     @property
     def process_totals(self) -> tuple[int, float]:
-        """Like `finished` and `occupied_s`, for the handlers in processes."""
-        return self._processes.finished, self._processes.occupied_s
+        """The arguments of `CreditPolicy.observe` for the handlers in processes."""
+        return self._processes.succeeded, self._processes.occupied_s
 
     def now_s(self) -> float:
         """Reads the monotonic clock by which run timeouts are measured. `raftsched.testing` overrides it."""
