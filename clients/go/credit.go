@@ -67,7 +67,7 @@ func (st *stream) creditChanged() bool {
 	return st.planned.total != st.credit.total || st.usesExchanges && st.planned.slots > st.credit.slots
 }
 
-// addCredit sends the planned credit if it has changed, along with the worker's number of slots (rule W60).
+// addCredit sends the planned credit if it has changed, along with the worker's number of slots (rule W51).
 func (st *stream) addCredit(slots uint32) {
 	if st.creditChanged() {
 		message := &pb.Credit{Total: uint64(st.received + st.planned.total), Withdraw: st.planned.total < st.credit.total}

@@ -23,7 +23,7 @@ def final_progress(cluster: WorkerCluster) -> dict[int, bytes]:
     return {note.execution_id: note.progress.value for fail in cluster.all_messages("fail") for note in fail.notes}
 
 
-@rule("W60")
+@rule("W51")
 async def test_credit_states_the_slots_and_none_during_a_stop(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         await cluster.hold(1)

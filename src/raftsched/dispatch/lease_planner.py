@@ -20,7 +20,7 @@ from raftsched.dispatch.placement import Division, Placement, Work
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
-from raftsched.internal.v1.command_pb2 import POOLING_ANY, POOLING_POOLED, POOLING_UNPOOLED, Pooling
+from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNPOOLED, POOLING_UNSPECIFIED, Pooling
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.results import Done, Leased, LeasedMany, Result
@@ -651,7 +651,7 @@ class LeasePlanner:
         for part, pooling in ((stream, POOLING_UNPOOLED), (stream.pooled, POOLING_POOLED)):
             self._join_group(part, self._machine.occupancy.narrow(stream.session, handlers, pooling), pooling)
 
-    def _join_group(self, stream: Stream, handlers: HandlerSet, pooling: "Pooling" = POOLING_ANY) -> None:
+    def _join_group(self, stream: Stream, handlers: HandlerSet, pooling: "Pooling" = POOLING_UNSPECIFIED) -> None:
         if stream.group is not None and stream.group.handlers == handlers:
             return
         self._leave_group(stream)

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from raftsched.internal.v1.command_pb2 import POOLING_ANY, Pooling
+from raftsched.internal.v1.command_pb2 import POOLING_UNSPECIFIED, Pooling
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Leased
@@ -87,7 +87,7 @@ class Group:
 
     queues: tuple[str, ...]
     handlers: HandlerSet
-    pooling: "Pooling" = POOLING_ANY
+    pooling: "Pooling" = POOLING_UNSPECIFIED
     streams: int = 0
     # The streams that can take a lease, each with the time since which it could, longest first.
     available: dict[Stream, float] = field(default_factory=dict)

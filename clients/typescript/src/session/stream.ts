@@ -149,7 +149,7 @@ export class Stream {
     return total !== this.credit.total || (this.usesExchanges && slots > this.credit.slots);
   }
 
-  /** Sends the credit if it has changed, along with the worker's number of slots (rule W60). */
+  /** Sends the credit if it has changed, along with the worker's number of slots (rule W51). */
   addCredit(credit: Credit, slots: number): void {
     if (!this.changesCredit(credit)) return;
     const withdraw = credit.total < this.credit.total;

@@ -112,7 +112,7 @@ class Link:
         # The worker replaces this tuple, from any thread, when a task that is defined late adds a queue.
         self.queues = tuple(queues)
         self._handlers = handlers
-        # Whether the processes are a slot pool with its own credit (rule W60). It is never cleared.
+        # Whether the processes are a slot pool with its own credit (rule W51). It is never cleared.
         self._has_slot_pool = processes < self._slots and handlers.any_in_process
         # What `_announce_new_handlers` last saw of the Hello's contents, and when that last changed.
         self._announced = (len(handlers), self.queues, self._has_slot_pool)

@@ -91,7 +91,7 @@ class HandlerProcesses:
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
-        # The running totals of successful attempts, and of the time for which all ended attempts have occupied a process.
+        # The running totals of successful attempts, and of the time for which all attempts have occupied a process.
         self.succeeded, self.occupied_s = 0, 0.0
 
     @cached_property

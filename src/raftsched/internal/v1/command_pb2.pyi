@@ -15,7 +15,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class Pooling(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    POOLING_ANY: _ClassVar[Pooling]
+    POOLING_UNSPECIFIED: _ClassVar[Pooling]
     POOLING_POOLED: _ClassVar[Pooling]
     POOLING_UNPOOLED: _ClassVar[Pooling]
 
@@ -28,7 +28,7 @@ class WorkflowAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     WORKFLOW_ACTION_DELETE: _ClassVar[WorkflowAction]
     WORKFLOW_ACTION_RETIRE: _ClassVar[WorkflowAction]
     WORKFLOW_ACTION_RELEASE: _ClassVar[WorkflowAction]
-POOLING_ANY: Pooling
+POOLING_UNSPECIFIED: Pooling
 POOLING_POOLED: Pooling
 POOLING_UNPOOLED: Pooling
 WORKFLOW_ACTION_UNSPECIFIED: WorkflowAction

@@ -6,7 +6,7 @@ and its other handlers are leased separately.
 
 from functools import lru_cache
 
-from raftsched.internal.v1.command_pb2 import POOLING_ANY, POOLING_POOLED, Pooling
+from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNSPECIFIED, Pooling
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
@@ -73,7 +73,7 @@ class Occupancy:
 
     def narrow(self, session: int, handlers: HandlerSet, pooling: "Pooling") -> HandlerSet:
         """Returns the pooled or the other part of a session's `handlers`. Without a slot pool, that is all of them."""
-        if pooling == POOLING_ANY or (pool := self.pools.get(session)) is None:
+        if pooling == POOLING_UNSPECIFIED or (pool := self.pools.get(session)) is None:
             return handlers
         return _part_of(handlers, pool.handlers, is_pooled=pooling == POOLING_POOLED)
 
