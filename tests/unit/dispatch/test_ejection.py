@@ -262,6 +262,13 @@ def test_an_outage_among_many_tenants_does_not_eject_the_largest_worker(fleet: F
     assert not fleet.ever_ejected
 
 
+def test_an_outage_ejects_nobody_if_each_worker_fails_another_tenant(fleet: Fleet) -> None:
+    for tenant in "ab":
+        leased = fleet.node.run(fleet.add().session, 8, handler="mail", tenants=[tenant])
+        fleet.node.fail(leased.token, leased.executions)
+    assert not fleet.ejected()
+
+
 def test_a_tenants_bad_jobs_do_not_eject_the_only_worker_with_free_slots(fleet: Fleet) -> None:
     fleet.run_ms = HOUR_MS
     fleet.add()

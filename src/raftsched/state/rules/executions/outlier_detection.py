@@ -179,7 +179,7 @@ class _Comparison:
         }
         healthy = members.difference(context.outliers.ejections.by_pool.get(pool, ()))
         for session, windows in context.outliers.windows.by_pool.get(pool, {}).items():
-            if _fails_too(windows, tenant, threshold):
+            if _fails_too(windows, tenant, threshold, is_idle=session not in context.occupancy.leased):
                 healthy.discard(session)
         return nsmallest(_SAMPLED_WORKERS, healthy) if 2 * len(healthy) >= len(members) else []
 
@@ -300,11 +300,19 @@ def _newest_leases(context: ApplyContext, session: int) -> Mapping[Pool, tuple[I
     return {pool: (leased_ms[in_pool], tenants[in_pool]) for pool, in_pool in _by_pool(columns, pools)}
 
 
-def _fails_too(windows: Mapping[int, Window], tenant: int, threshold: tuple[int, int]) -> bool:
-    """An outage among many tenants begins with one failure in each window, so the number of windows counts too."""
+def _fails_too(windows: Mapping[int, Window], tenant: int, threshold: tuple[int, int], *, is_idle: bool) -> bool:
+    """Whether a worker fails this tenant's jobs, or shows the signs of an outage with the jobs of other tenants.
+
+    The signs are failures without any success: of several tenants, or on a worker where nothing else still runs.
+    """
     if _exceeds(windows.get(tenant) or windows.get(_OTHER_TENANTS), threshold):
         return True
-    return tenant == _OTHER_TENANTS and sum([not one.successes for one in windows.values()]) >= threshold[0]
+    if any(one.successes for one in windows.values()):
+        return False
+    least, _ = threshold
+    if is_idle:
+        return sum([one.failures for one in windows.values()]) >= least * _ONE
+    return tenant == _OTHER_TENANTS and len(windows) >= least
 
 
 def _exceeds(window: Window | None, threshold: tuple[int, int]) -> bool:
