@@ -2,14 +2,35 @@
 
 import pytest
 
+from raftsched.model import levels
 from tests.sim.mixed_fleets.runner import run_mixed_fleet
 from tests.sim.mixed_fleets.scenarios import SCENARIOS
 from tests.sim.mixed_fleets.shares import fair_slots
 from tests.sim.mixed_fleets.world import Workload
+from tests.sim.world.timeline import Violation
+
+# A quick seed of each scenario, with its violation at level 5.
+CASES = [
+    pytest.param(8, "unfair shares", marks=pytest.mark.soak),
+    pytest.param(9, "unfair shares", marks=pytest.mark.soak),
+    (10, "long wait"),
+    (11, "uneven placement"),
+    pytest.param(12, "dead letters", marks=pytest.mark.soak),
+    (21, "lost attempts"),
+    (22, "exceeded limit"),
+    (47, "out of order"),
+]
+
+
+@pytest.mark.parametrize(("seed", "violation"), CASES)
+def test_a_scenario_passes_and_fails_at_level_5(seed: int, violation: str) -> None:
+    run_mixed_fleet(seed)
+    with pytest.raises(Violation, match=violation):
+        run_mixed_fleet(seed, levels.LEVEL_5)
 
 
 def test_a_seed_always_runs_alike() -> None:
-    assert run_mixed_fleet(6) == run_mixed_fleet(6)
+    assert run_mixed_fleet(30) == run_mixed_fleet(30)
 
 
 def test_fair_slots_follow_the_tiers_and_pass_on_what_a_cap_leaves() -> None:

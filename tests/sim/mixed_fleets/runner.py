@@ -17,7 +17,7 @@ from tests.sim.world.timeline import SECOND_US, Violation
 def run_mixed_fleet(seed: int, level: int = levels.HIGHEST) -> Outcome:
     """Raises Violation. All checks of the witness apply too, such as that of the replicas' digests."""
     rng, scenario = random.Random(f"fleet {seed}"), SCENARIOS[seed % len(SCENARIOS)]
-    settings = Settings(nodes=rng.choice((1, 3)), workers=0, clients=0, session_ttl_ms=10_000, log_keep_entries=None)
+    settings = Settings(nodes=rng.choice((1, 3, 1)), workers=0, clients=0, session_ttl_ms=10_000, log_keep_entries=None)
     with (
         quiet_logs(),
         tempfile.TemporaryDirectory(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None) as directory,

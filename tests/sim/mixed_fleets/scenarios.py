@@ -176,7 +176,7 @@ def _rivals(rng: random.Random, slots: int, tiers: Sequence[str]) -> list[Worklo
         found.append(_sibling(rng.choice(found), rng.choice(tiers), number))
     found = [*dict.fromkeys(found)]
     rng.shuffle(found)
-    long_s, ratio = rng.choice((1, 3, 6)), min(30, max(3, 200 / slots))
+    long_s, ratio = rng.choice((1, 3, 6)), min(30, max(3, 100 / slots))
     times_s = [long_s, long_s / ratio, *(long_s / ratio ** rng.random() for _ in found[2:])]
     return [
         replace(workload, run_s=round(run_s, 3), key=rng.choice(("", "", KEY_PER_JOB)))
@@ -192,7 +192,7 @@ def _contend(fleet: Fleet, workloads: Sequence[Workload], slots: int, caps: Mapp
         fleet.put_limit("tenant", tenant, weight=weight)
     long_s = max(workload.run_s for workload in workloads)
     # The first backlog takes all slots, and must give them up before the measurement. Few slots need more samples.
-    since_s = fleet.now_s + 4 * long_s
+    since_s = fleet.now_s + 3 * long_s
     while fleet.now_s < since_s + max(4, 60 / slots) * long_s:
         for workload in workloads:
             if fleet.waiting[workload] < (enough := math.ceil(slots * (1 + 2 / workload.run_s))):
