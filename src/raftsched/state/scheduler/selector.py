@@ -85,7 +85,9 @@ class Selector:
         """Takes up to `wanted` executions. Returns the divisions that it has made, with each lane's final count."""
         allowance, granted = self._allowance, arrays.ints([window.supply for window in windows])
         slots = None
-        if granted.sum() > wanted:
+        if self._is_lone_lane(windows):
+            granted = np.minimum(granted, wanted)
+        elif granted.sum() > wanted:
             slots = self._division_of_slots(wanted, limit)
             queues, ranks = np.array([(window.ready.queue, window.rank) for window in windows], np.int64).T
             granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, granted, arrays.ints([wanted]))
@@ -101,10 +103,17 @@ class Selector:
         if allowance.circuits:
             breaker_probes.rotate_ages(found.lanes, allowance)
         limits = LimitedLanes(found.lanes, allowance, self._accounts, self._reservations)
-        won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted) if slots else limits.supply
+        won = np.minimum(limits.supply, wanted)
+        if slots:
+            won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted)
         counts, served = self._pop(found, limits.fit(won), limits)
         served += limits.divisions(counts)
         return [*served, (slots, counts)] if slots else served
+
+    def _is_lone_lane(self, windows: list[Window]) -> bool:
+        """Whether there is only one lane to choose from, and no account that its executions would have to advance."""
+        ready = windows[0].ready
+        return len(windows) == len(ready.tenants) == len(ready.groups) == 1 and not self._accounts.table
 
     def _ledger(self) -> Ints:
         return ledgers.ledgers_of(Resource.WORKER_POOL, arrays.ints([self._pool]))

@@ -237,7 +237,8 @@ class _ByKey:
         self._order: Ints = paths.ravel().argsort()
         self._width: int = paths.shape[1]
         ordered = paths.ravel()[self._order]
-        self._starts, self._columns = arrays.run_starts(ordered), self._order % self._width
+        self._starts = arrays.run_starts(ordered)
+        self._columns: Ints = self._order % self._width
         self.keys = ordered[self._starts]
 
     def counts(self) -> Ints:
@@ -254,7 +255,7 @@ class _ByKey:
 
     def examples(self) -> Ints:
         """Returns any one of the columns that have the key."""
-        return self._columns[self._starts]
+        return self._columns.take(self._starts)
 
 
 def _as_running(handlers: Iterable[key_holders.StoppingHandler]) -> ExecutionBatch:
