@@ -12,7 +12,7 @@ from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.outliers import next_probe_ms
-from raftsched.store.queues.outlier_rows import Pool
+from raftsched.store.queues.outlier_rows import HandlerPool
 
 # A plan looks at this many streams of ejected workers, which take turns.
 EXAMINED_AT_ONCE = 16
@@ -23,8 +23,8 @@ IsDue = Callable[[int | None], bool]
 
 
 def due_probe(
-    machine: MachineViews, session: int, offered: HandlerSet, coming: Container[Pool], is_due: IsDue
-) -> Pool | None:
+    machine: MachineViews, session: int, offered: HandlerSet, coming: Container[HandlerPool], is_due: IsDue
+) -> HandlerPool | None:
     """Returns the pool from which the session should get a probe now. The round fires jobs of the pools in `coming`."""
     due = []
     for pool, ejection in machine.ejections[session].items():
@@ -65,12 +65,12 @@ class OverdueProbes:
         # This node's streams by session. The planner changes it.
         self._streams = streams
         # For each pool, a session whose probe was overdue at the monotonic time `_searched_s`.
-        self._overdue: dict[Pool, int] = {}
+        self._overdue: dict[HandlerPool, int] = {}
         self._searched_s = -math.inf
         # When this node last began to leave work.
         self._left_s = -math.inf
 
-    def left_until_s(self, group: Group, coming: Container[Pool], now_s: float) -> float:
+    def left_until_s(self, group: Group, coming: Container[HandlerPool], now_s: float) -> float:
         """Returns the time before which the group should not lease, which is usually in the past."""
         machine = self._machine
         if now_s - self._searched_s >= _OVERDUE_MS / 1_000:
@@ -84,7 +84,7 @@ class OverdueProbes:
                     return self._left_s + _LEFT_S
         return -math.inf
 
-    def _is_overdue(self, pool: Pool, session: int) -> bool:
+    def _is_overdue(self, pool: HandlerPool, session: int) -> bool:
         machine, stream = self._machine, self._streams.get(session)
         if (ejection := machine.ejections.get(session, {}).get(pool)) is None or (stream and stream.limit > 0):
             return False

@@ -27,7 +27,7 @@ from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
-from raftsched.store.queues.outlier_rows import Pool
+from raftsched.store.queues.outlier_rows import HandlerPool
 from raftsched.v1.worker_pb2 import SlotPool
 
 # The most commands and streams of a group that one round leases for. They bound the round's duration.
@@ -97,7 +97,7 @@ class LeasePlanner:
         # The number of due jobs that are being created; see `expect`.
         self._to_fire = 0
         # Their pools, which are noted only while some worker is ejected.
-        self._coming: set[Pool] = set()
+        self._coming: set[HandlerPool] = set()
         self._is_stopped = False
         # The size of each lease that an open stream is sending in fragments.
         self._sending_bytes: dict[Stream, int] = {}
@@ -277,7 +277,7 @@ class LeasePlanner:
                 continue
             self._to_fire += count
             if self._machine.ejections:
-                self._coming.add(Pool(queue, handler))
+                self._coming.add(HandlerPool(queue, handler))
             groups = self._groups.get(queue, {}).values()
             if able := [one for one in groups if one.available and one.handlers.takes(handler, namespace)]:
                 group = min(able, key=attrgetter("served_s"))

@@ -159,7 +159,7 @@ class Placement:
         """Returns the slots of a worker or of its slot pool, and how many executions are leased for them."""
         occupancy, planned = self._machine.occupancy, self.planned.get(session, 0)
         slots, leased = occupancy.slots.get(session, 0), occupancy.leased.get(session, 0) + planned
-        if not is_pooled or (pool := occupancy.pools.get(session)) is None:
+        if not is_pooled or (pool := occupancy.slot_pools.get(session)) is None:
             return slots, leased
         pooled = sum(occupancy.pooled.get(session, {}).values()) + planned
         return pool.slots, max(pooled, pool.slots - (slots - leased))
@@ -168,7 +168,7 @@ class Placement:
         """Returns the free slots that could take the work, apart from the group's `own`, which are given by session."""
         sessions, handlers = self._able_sessions(group, work)
         self._tokens -= len(sessions) / _RIVALS_PER_TOKEN
-        pools, rooms = self._machine.occupancy.pools, []
+        pools, rooms = self._machine.occupancy.slot_pools, []
         for session in sorted(sessions):
             stream, room = self._streams.get(session), own.get(session)
             is_pooled = session in pools and not pools[session].handlers.names.isdisjoint(handlers)

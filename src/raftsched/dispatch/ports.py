@@ -11,7 +11,7 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.occupancy import Occupancy
-from raftsched.store.queues.outlier_rows import Ejection, Pool
+from raftsched.store.queues.outlier_rows import Ejection, HandlerPool
 from raftsched.store.rows import SessionRow
 
 OnResult = Callable[[Result], None]
@@ -37,7 +37,7 @@ class MachineViews(Protocol):
     ready_by_queue: Mapping[str, int]
     total_ready: int
     shard_owners: tuple[int, ...]
-    ejections: Mapping[int, Mapping[Pool, Ejection]]
+    ejections: Mapping[int, Mapping[HandlerPool, Ejection]]
     sessions: Mapping[int, SessionRow]
     occupancy: Occupancy
 

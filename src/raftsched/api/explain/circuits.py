@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.model.phrases import rough_duration
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.scheduler.limits import flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import handler_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.store.queues.circuit_rows import Circuit
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -20,7 +20,7 @@ def strictest_circuit(ctx: ExplainContext, profile: Profile) -> tuple[str, Circu
         queue_slot(profile.queue): f"queue {settings.queue}",
         tenant_slot(profile.tenant): f"tenant {settings.tenant}",
         handler_slot(profile.handler): f"handler {settings.handler}",
-        flow_slot(profile.tenant, profile.handler): f"handler {settings.handler}{of_tenant}",
+        pair_slot(profile.tenant, profile.handler): f"handler {settings.handler}{of_tenant}",
     }
     found = [(owner, circuit) for slot, owner in owners.items() if (circuit := tripped.get(slot))]
     return min(found, key=lambda one: (not one[1].opened_ms, one[1].rate), default=None)

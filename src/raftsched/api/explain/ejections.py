@@ -7,7 +7,7 @@ from raftsched.api.explain.context import ExplainContext, command_with_name, mak
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.ejections import EjectedWorker, ejected_workers
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
-from raftsched.store.queues.outlier_rows import Pool
+from raftsched.store.queues.outlier_rows import HandlerPool
 from raftsched.v1.explain_pb2 import Explanation
 
 REMEDY = "read that worker's log, then repair or restart it"
@@ -25,7 +25,7 @@ def ejections_of_queue(ctx: ExplainContext, queue: str) -> list[Explanation]:
 
 def ejections_of_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Explanation]:
     settings = ctx.profile(record.row.profile).message
-    pool = Pool(settings.queue, settings.handler)
+    pool = HandlerPool(settings.queue, settings.handler)
     workers = [
         worker._replace(ejections={pool: worker.ejections[pool]})
         for worker in ejected_workers(ctx.view)

@@ -41,7 +41,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
-from raftsched.store.queues.outlier_rows import Pool
+from raftsched.store.queues.outlier_rows import HandlerPool
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 4_000
@@ -134,7 +134,7 @@ class _Leasing:
         context, probe = self._context, self._shares[at].probe
         handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
-        for pool in [Pool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
+        for pool in [HandlerPool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
             if (
                 self._left
                 and at not in self.served

@@ -30,7 +30,7 @@ from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.meta import meta_keys
-from raftsched.store.queues.handler_rows import HandlersRow, PoolRow
+from raftsched.store.queues.handler_rows import HandlersRow, SlotPoolRow
 from raftsched.store.records.expiry_rows import Check, Timing
 from raftsched.v1 import worker_pb2
 
@@ -139,14 +139,14 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     return Done()
 
 
-def _merged_pool(context: ApplyContext, command: command_pb2.NameHandlers) -> PoolRow:
-    before = context.occupancy.pools.get(command.session)
+def _merged_pool(context: ApplyContext, command: command_pb2.NameHandlers) -> SlotPoolRow:
+    before = context.occupancy.slot_pools.get(command.session)
     handlers = HandlerSet([*command.slot_pool.handlers, *(before.handlers.names if before else ())])
     if not 1 <= len(handlers.names) <= limits.SESSION_HANDLERS_MAX:
         raise InvalidField(f"must have 1–{limits.SESSION_HANDLERS_MAX:,} names", field="slot_pool.handlers")
     if not 1 <= command.slot_pool.slots <= limits.SESSION_SLOTS_MAX:
         raise InvalidField(f"must be 1–{limits.SESSION_SLOTS_MAX:,}", field="slot_pool.slots")
-    return PoolRow(handlers, command.slot_pool.slots)
+    return SlotPoolRow(handlers, command.slot_pool.slots)
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import reduce
 
-from raftsched.state.scheduler.limits import Limits, flow_slot, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import RATE_WINDOW_MS, Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.store import keys
@@ -51,7 +51,7 @@ def _capacities(lane: bytes, limits: Limits, now_ms: int) -> dict[int, int]:
         queue_slot(lane_keys.lane_queue(lane)),
         tenant_slot(tenant),
         handler_slot(handler),
-        flow_slot(tenant, handler),
+        pair_slot(tenant, handler),
     )
     capacities = {slot: capacity for slot in slots if (capacity := limits.capacity(slot, now_ms)) is not None}
     if concurrency_key:

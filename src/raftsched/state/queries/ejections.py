@@ -5,7 +5,7 @@ from typing import NamedTuple
 from raftsched.model.phrases import counted, listed
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.queues.outlier_rows import Ejection, Pool, read_ejections
+from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, read_ejections
 
 _MAX_NAMED = 3
 
@@ -14,7 +14,7 @@ class EjectedWorker(NamedTuple):
     session: int
     name: str
     # Never empty.
-    ejections: dict[Pool, Ejection]
+    ejections: dict[HandlerPool, Ejection]
 
     @property
     def handlers(self) -> list[str]:
@@ -34,7 +34,7 @@ class EjectedWorker(NamedTuple):
 
 def ejected_workers(view: View, only_session: int = 0) -> list[EjectedWorker]:
     """Returns the workers with lasting ejections, in order of session."""
-    found: dict[int, dict[Pool, Ejection]] = {}
+    found: dict[int, dict[HandlerPool, Ejection]] = {}
     for session, pool, ejection in read_ejections(view, only_session):
         if ejection.is_lasting:
             found.setdefault(session, {})[pool] = ejection

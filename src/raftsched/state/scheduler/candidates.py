@@ -14,7 +14,7 @@ import numpy as np
 
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
-from raftsched.state.scheduler.limits import Allowance, flow_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, pair_slot, tenant_slot
 from raftsched.state.scheduler.ring import order_after
 from raftsched.state.scheduler.shares.rule import ordered
 from raftsched.state.scheduler.shares.tiers import Lanes
@@ -134,7 +134,7 @@ class Window:
             self.throttle_tenant(queue)
             return {}
         for group in self._paced:
-            lane, slot = group.keyless_lane, flow_slot(queue.tenant, group.handler_id)
+            lane, slot = group.keyless_lane, pair_slot(queue.tenant, group.handler_id)
             if slot in allowance.limited and lane in queue.open_lanes and not allowance.left(slot):
                 self.ready.throttle_lane(queue, lane)
                 self._wait(slot, (self.ready.unthrottle_lane_of, lane | queue.tenant))

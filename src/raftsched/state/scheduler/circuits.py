@@ -28,8 +28,8 @@ IDLE_MS, OPEN_IDLE_MS = 600_000, HOUR_MS
 _EXPIRY_STEP_MS = 60_000
 
 
-def flow_parts(slot: int) -> tuple[int, int]:
-    """Returns the tenant and the handler of a `flow_slot`."""
+def pair_parts(slot: int) -> tuple[int, int]:
+    """Returns the tenant and the handler of a `pair_slot`."""
     return ~slot & 0xFFFF_FFFF, ~slot >> 32
 
 
@@ -54,8 +54,8 @@ class Circuits:
         # By slot: all circuits, and those that are paced or open.
         self.by_slot: dict[int, Circuit] = {}
         self.tripped: dict[int, Circuit] = {}
-        # By handler id: the number of its tripped flows. Holds no zeros.
-        self.tripped_flows: dict[int, int] = {}
+        # By handler id: the number of its tripped pairs. Holds no zeros.
+        self.tripped_pairs: dict[int, int] = {}
         # No circuit expires before this time. It may differ between replicas, and only saves searches.
         self._earliest_ms = 0
         # By the slot of a handler. A baseline is kept as long as the handler's name.
@@ -74,13 +74,13 @@ class Circuits:
             self.tripped[slot] = circuit
             self._limited.add(slot)
             if slot < 0:
-                add_count(self.tripped_flows, flow_parts(slot)[1], 1)
+                add_count(self.tripped_pairs, pair_parts(slot)[1], 1)
         elif not circuit.rate:
             self._lift(slot)
 
     def _lift(self, slot: int) -> None:
         if self.tripped.pop(slot, None) and slot < 0:
-            add_count(self.tripped_flows, flow_parts(slot)[1], -1)
+            add_count(self.tripped_pairs, pair_parts(slot)[1], -1)
         if slot not in self._configured:
             self._limited.discard(slot)
 
@@ -106,7 +106,7 @@ class Circuits:
             self._writer.delete(self._writer.tables.meta, circuit_rows.key_of(META_BASELINE, slot))
 
     def remove_excess(self) -> list[int]:
-        """Enforces MAX_CIRCUITS, and returns the removed slots. Old flows that have not tripped go first."""
+        """Enforces MAX_CIRCUITS, and returns the removed slots. Old pairs that have not tripped go first."""
         if (excess := len(self.by_slot) - MAX_CIRCUITS) <= 0:
             return []
         ranked = ((bool(one.rate), slot > 0, one.failed_ms, slot) for slot, one in self.by_slot.items())

@@ -12,7 +12,7 @@ import numpy as np
 
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.key_queues import KeyQueues
-from raftsched.state.scheduler.limits import Allowance, flow_slot, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
@@ -80,4 +80,4 @@ class KeyedWinners:
 
 
 def _slots(queue: int, tenant: int, handler: int) -> tuple[int, ...]:
-    return queue_slot(queue), tenant_slot(tenant), handler_slot(handler), flow_slot(tenant, handler)
+    return queue_slot(queue), tenant_slot(tenant), handler_slot(handler), pair_slot(tenant, handler)

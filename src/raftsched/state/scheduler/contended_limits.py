@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raftsched.state.scheduler.limits import Allowance, flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, handler_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
@@ -118,9 +118,9 @@ class LimitedLanes:
     def _find_scopes(self) -> Iterator[_Scope]:
         lanes = self._lanes
         if self._allowance.paced_handlers:
-            flows = lanes.handler << 32 | lanes.tenant
-            flows *= arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
-            yield from self._scope(Resource.RATE, flows, lambda flow: flow_slot(flow & _ID_MASK, flow >> 32 & _ID_MASK))
+            pairs = lanes.handler << 32 | lanes.tenant
+            pairs *= arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
+            yield from self._scope(Resource.RATE, pairs, lambda pair: pair_slot(pair & _ID_MASK, pair >> 32 & _ID_MASK))
         yield from self._scope(Resource.HANDLER, lanes.handler, handler_slot)
         yield from self._scope(Resource.TENANT, lanes.tenant, tenant_slot)
         yield from self._scope(Resource.QUEUE, lanes.queue, queue_slot)

@@ -22,7 +22,7 @@ from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
-from raftsched.state.scheduler.circuits import Circuits, flow_parts
+from raftsched.state.scheduler.circuits import Circuits, pair_parts
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.jobs import key_holders
@@ -64,14 +64,14 @@ def keys_among(slots: Iterable[int]) -> list[int]:
     return [slot - _KEY for slot in slots if slot > _KEY]
 
 
-def flow_slot(tenant: int, handler: int) -> int:
+def pair_slot(tenant: int, handler: int) -> int:
     """Returns the slot of one tenant's executions of one handler. It is negative, so it equals no other slot."""
     return ~(handler << 32 | tenant)
 
 
 def owner_of(slot: int) -> int:
-    """Returns the slot of the limit whose circuit breaker covers a slot. For a flow, that is its handler's."""
-    return _HANDLER | flow_parts(slot)[1] if slot < 0 else slot
+    """Returns the slot of the limit whose circuit breaker covers a slot. For a pair, that is its handler's."""
+    return _HANDLER | pair_parts(slot)[1] if slot < 0 else slot
 
 
 def _is_of_tenant(slot: int) -> bool:
@@ -237,7 +237,7 @@ class Limits:
         return self.circuits.remove(
             slot
             for slot in self.circuits.by_slot
-            if owner_of(slot) in slots or (slot < 0 and _TENANT | flow_parts(slot)[0] in slots)
+            if owner_of(slot) in slots or (slot < 0 and _TENANT | pair_parts(slot)[0] in slots)
         )
 
     def positions_by_slot(self, profiles: ProfileColumns, wanted: Mapping[int, object]) -> list[tuple[int, Ints]]:
@@ -245,10 +245,10 @@ class Limits:
         handlers, tenants = profiles["handler"], profiles["tenant"]
         columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
         found = [(slot, column == slot) for column in columns for slot in sorted(wanted.keys() & column.tolist())]
-        # A flow's slot needs 65 bits, so its complement is compared instead.
-        flows = (handlers << 32 | tenants).view("u8")
+        # A pair's slot needs 65 bits, so its complement is compared instead.
+        pairs = (handlers << 32 | tenants).view("u8")
         found += [
-            (slot, flows == flows.dtype.type(~slot)) for slot in sorted(wanted.keys() & map(invert, flows.tolist()))
+            (slot, pairs == pairs.dtype.type(~slot)) for slot in sorted(wanted.keys() & map(invert, pairs.tolist()))
         ]
         return [(slot, is_own.nonzero()[0]) for slot, is_own in found]
 
@@ -454,8 +454,8 @@ class Allowance:
         self.weight = limits.weight
         # By slot: the circuits that have tripped.
         self.circuits = limits.circuits.tripped
-        # The ids of the handlers for which a `flow_slot` is in `limited`.
-        self.paced_handlers = limits.circuits.tripped_flows
+        # The ids of the handlers for which a `pair_slot` is in `limited`.
+        self.paced_handlers = limits.circuits.tripped_pairs
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}
         self._capacities: dict[int, int] = {}

@@ -12,22 +12,22 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta.meta_keys import META_SESSION_POOL, META_SESSION_SLOTS
-from raftsched.store.queues.handler_rows import PoolRow
+from raftsched.store.queues.handler_rows import SlotPoolRow
 from raftsched.store.writer import Writer
 
 
 class Occupancy:
     """The slots and leases of the open sessions. Commands change it on the core thread.
 
-    `slots`, `pools` and `leased` have the same items on all replicas, but not in the same order, and hold no zeros. The
-    other fields may differ after a restart, so only the lease planner may act on them.
+    `slots`, `slot_pools` and `leased` have the same items on all replicas, but not in the same order, and hold no
+    zeros. The other fields may differ after a restart, so only the lease planner may act on them.
     """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         # By session: how many handlers its worker can run at once. Absent if that is unknown, or it takes no work.
         self.slots = {one: keys.unpack_small_id(value) for one, value in self._load(META_SESSION_SLOTS)}
-        self.pools = {one: PoolRow.unpack(value) for one, value in self._load(META_SESSION_POOL)}
+        self.slot_pools = {one: SlotPoolRow.unpack(value) for one, value in self._load(META_SESSION_POOL)}
         # By session: the executions in its lease blocks. With prefetch, they can outnumber its slots.
         self.leased: dict[int, int] = {}
         # By session and token: the size of each lease block of pooled handlers.
@@ -40,7 +40,7 @@ class Occupancy:
             (session, token), block = keys.unpack_pair(key), rows.LeaseRow.unpack(value)
             self.add_leased(session, token, size := len(block.executions) // keys.ID_BYTES)
             handlers = (catalog.profile(keys.pack_small_id(one)).message.handler for one in block.profiles)
-            if session in self.pools and self.pools[session].handlers.names.issuperset(handlers):
+            if session in self.slot_pools and self.slot_pools[session].handlers.names.issuperset(handlers):
                 self.note_pooled(session, token, size)
 
     def _load(self, prefix: bytes) -> list[tuple[int, bytes]]:
@@ -58,14 +58,14 @@ class Occupancy:
             del self.slots[session]
             self._writer.delete(self._writer.tables.meta, key)
 
-    def set_pool(self, session: int, pool: PoolRow) -> None:
-        self.pools[session] = pool
+    def set_pool(self, session: int, pool: SlotPoolRow) -> None:
+        self.slot_pools[session] = pool
         self._writer.put(self._writer.tables.meta, META_SESSION_POOL + keys.pack_id(session), pool.pack())
 
     def end(self, session: int) -> None:
         """Forgets a session that has no leases left."""
         self.set_slots(session, 0)
-        if self.pools.pop(session, None):
+        if self.slot_pools.pop(session, None):
             self._writer.delete(self._writer.tables.meta, META_SESSION_POOL + keys.pack_id(session))
         self.pooled.pop(session, None)
         self.last_tokens.pop(session, None)
@@ -73,7 +73,7 @@ class Occupancy:
 
     def narrow(self, session: int, handlers: HandlerSet, pooling: "Pooling") -> HandlerSet:
         """Returns the pooled or the other part of a session's `handlers`. Without a slot pool, that is all of them."""
-        if pooling == POOLING_UNSPECIFIED or (pool := self.pools.get(session)) is None:
+        if pooling == POOLING_UNSPECIFIED or (pool := self.slot_pools.get(session)) is None:
             return handlers
         return _part_of(handlers, pool.handlers, is_pooled=pooling == POOLING_POOLED)
 

@@ -1,14 +1,15 @@
 """Keeps the workers' recent failures and their ejections, and paces the probes of an ejected worker.
 
-A *pool* is the workers that serve one queue and have one handler. A worker that is *ejected* from a pool gets that work
-only as *probes*: single executions at growing intervals. rules/executions/outlier_detection.py decides who is ejected.
+A *handler pool* is the workers that serve one queue and have one handler. A worker that is *ejected* from it gets that
+work only as *probes*: single executions at growing intervals. rules/executions/outlier_detection.py decides who is
+ejected.
 """
 
 from collections.abc import Mapping
 from typing import Generic, TypeVar
 
 from raftsched.store.queues import outlier_rows
-from raftsched.store.queues.outlier_rows import Ejection, Pool, Window
+from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
 from raftsched.store.writer import Writer
 
 T = TypeVar("T")
@@ -28,14 +29,14 @@ class Index(Generic[T]):
     """
 
     def __init__(self) -> None:
-        self.by_pool: dict[Pool, dict[int, T]] = {}
-        self.by_session: dict[int, dict[Pool, T]] = {}
+        self.by_pool: dict[HandlerPool, dict[int, T]] = {}
+        self.by_session: dict[int, dict[HandlerPool, T]] = {}
         self.count = 0
 
-    def get(self, session: int, pool: Pool) -> T | None:
+    def get(self, session: int, pool: HandlerPool) -> T | None:
         return self.by_pool.get(pool, {}).get(session)
 
-    def put(self, session: int, pool: Pool, value: T | None) -> None:
+    def put(self, session: int, pool: HandlerPool, value: T | None) -> None:
         """Sets a value. None removes it."""
         sessions, pools = self.by_pool.setdefault(pool, {}), self.by_session.setdefault(session, {})
         self.count += (value is not None) - (session in sessions)
@@ -66,21 +67,21 @@ class Outliers:
         for session, pool, ejection in outlier_rows.read_ejections(writer):
             self.ejections.put(session, pool, ejection)
 
-    def set_windows(self, session: int, pool: Pool, windows: Mapping[int, Window]) -> None:
+    def set_windows(self, session: int, pool: HandlerPool, windows: Mapping[int, Window]) -> None:
         self.windows.put(session, pool, windows or None)
         outlier_rows.write_windows(self._writer, session, pool, windows)
 
-    def set_ejection(self, session: int, pool: Pool, ejection: Ejection | None) -> None:
+    def set_ejection(self, session: int, pool: HandlerPool, ejection: Ejection | None) -> None:
         if ejection != self.ejections.get(session, pool):
             self.ejections.put(session, pool, ejection)
             outlier_rows.write_ejection(self._writer, session, pool, ejection)
 
-    def forget(self, session: int, pool: Pool) -> None:
+    def forget(self, session: int, pool: HandlerPool) -> None:
         """Ends the session's ejection from the pool, if any, and drops its failures there."""
         self.set_ejection(session, pool, None)
         self.set_windows(session, pool, {})
 
-    def note_probe(self, session: int, pool: Pool, now_ms: int) -> None:
+    def note_probe(self, session: int, pool: HandlerPool, now_ms: int) -> None:
         """Records that a probe was leased, and sets the time of the next."""
         ejection = self.ejections.by_pool[pool][session]
         probes = ejection.probes + 1

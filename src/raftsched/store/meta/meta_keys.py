@@ -90,7 +90,7 @@ META_SESSION_SLOTS = b"session_slots"
 # Prefixes of the rows in queues/outlier_rows.py. From level 6 on.
 META_FAILURE_WINDOWS = b"failure_windows"
 META_EJECTION = b"ejection"
-# Prefix, then an open session's id: its handler_rows.PoolRow. From level 6 on.
+# Prefix, then an open session's id: its handler_rows.SlotPoolRow. From level 6 on.
 META_SESSION_POOL = b"session_pool"
 # Present once the ready queue keeps each namespace in separate lanes, which begins when the first worker that is
 # restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that

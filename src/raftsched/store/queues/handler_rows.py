@@ -31,14 +31,14 @@ class HandlersRow:
 
 
 @dataclass(frozen=True, slots=True)
-class PoolRow:
+class SlotPoolRow:
     """A session's slot pool: the value of META_SESSION_POOL. It has the layout above, with `slots` for `until_ms`."""
 
     handlers: HandlerSet
     slots: int
 
     @classmethod
-    def unpack(cls, value: bytes) -> "PoolRow":
+    def unpack(cls, value: bytes) -> "SlotPoolRow":
         return cls(HandlerSet(value[_HEAD.size :].decode().split("\0")), *_HEAD.unpack_from(value))
 
     def pack(self) -> bytes:

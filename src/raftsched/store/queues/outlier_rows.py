@@ -22,7 +22,7 @@ _EJECTION = struct.Struct(">10q?")
 _LASTING_PROBES = 2
 
 
-class Pool(NamedTuple):
+class HandlerPool(NamedTuple):
     """Names the workers that serve a queue and have a handler."""
 
     queue: str
@@ -71,28 +71,28 @@ class Ejection(NamedTuple):
         return self.others_succeed and self.is_lasting
 
 
-def write_windows(writer: Writer, session: int, pool: Pool, windows: Mapping[int, Window]) -> None:
+def write_windows(writer: Writer, session: int, pool: HandlerPool, windows: Mapping[int, Window]) -> None:
     """Stores the windows by tenant, or deletes the row if there are none."""
     body = b"".join([_WINDOW.pack(tenant, *window) for tenant, window in windows.items()])
     _write(writer, META_FAILURE_WINDOWS, session, pool, body)
 
 
-def write_ejection(writer: Writer, session: int, pool: Pool, ejection: Ejection | None) -> None:
+def write_ejection(writer: Writer, session: int, pool: HandlerPool, ejection: Ejection | None) -> None:
     _write(writer, META_EJECTION, session, pool, _EJECTION.pack(*ejection) if ejection else b"")
 
 
-def read_windows(reader: View | Writer) -> Iterator[tuple[int, Pool, dict[int, Window]]]:
+def read_windows(reader: View | Writer) -> Iterator[tuple[int, HandlerPool, dict[int, Window]]]:
     for session, pool, body in _read(reader, META_FAILURE_WINDOWS, 0):
         yield session, pool, {tenant: Window(*fields) for tenant, *fields in _WINDOW.iter_unpack(body)}
 
 
-def read_ejections(reader: View | Writer, only_session: int = 0) -> Iterator[tuple[int, Pool, Ejection]]:
+def read_ejections(reader: View | Writer, only_session: int = 0) -> Iterator[tuple[int, HandlerPool, Ejection]]:
     """Yields the ejections in order of session."""
     for session, pool, body in _read(reader, META_EJECTION, only_session):
         yield session, pool, Ejection(*_EJECTION.unpack(body))
 
 
-def _write(writer: Writer, prefix: bytes, session: int, pool: Pool, body: bytes) -> None:
+def _write(writer: Writer, prefix: bytes, session: int, pool: HandlerPool, body: bytes) -> None:
     names, digest = _encoded(pool)
     key = prefix + keys.pack_id(session) + digest
     if body:
@@ -101,13 +101,17 @@ def _write(writer: Writer, prefix: bytes, session: int, pool: Pool, body: bytes)
         writer.delete(writer.tables.meta, key)
 
 
-def _read(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, Pool, bytes]]:
+def _read(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, HandlerPool, bytes]]:
     for key, value in with_prefix(reader, reader.tables.meta, prefix + (keys.pack_id(session) if session else b"")):
         queue, handler, body = value.split(_END, 2)
-        yield keys.unpack_id(key.removeprefix(prefix)[: keys.ID_BYTES]), Pool(queue.decode(), handler.decode()), body
+        yield (
+            keys.unpack_id(key.removeprefix(prefix)[: keys.ID_BYTES]),
+            HandlerPool(queue.decode(), handler.decode()),
+            body,
+        )
 
 
 @lru_cache(maxsize=1_024)
-def _encoded(pool: Pool) -> tuple[bytes, bytes]:
+def _encoded(pool: HandlerPool) -> tuple[bytes, bytes]:
     names = pool.queue.encode() + _END + pool.handler.encode() + _END
     return names, hashlib.blake2b(names, digest_size=16).digest()

@@ -51,4 +51,4 @@ def test_level_5_ignores_a_pool(tmp_path: Path) -> None:
     node = Node(tmp_path, level=5)
     with closing(node.machine):
         node.do(NameHandlers(session=node.open_session(), handlers=["p"], slot_pool=POOL))
-        assert not node.machine.occupancy.pools
+        assert not node.machine.occupancy.slot_pools

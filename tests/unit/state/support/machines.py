@@ -492,7 +492,7 @@ class Node:
         assert self.machine.counters.leased == len(leased)
         occupancy = self.machine.occupancy
         assert occupancy.leased == Counter(executions[one].session for one in leased)
-        assert {*occupancy.slots, *occupancy.pools, *occupancy.last_tokens} <= self.machine.sessions.keys()
+        assert {*occupancy.slots, *occupancy.slot_pools, *occupancy.last_tokens} <= self.machine.sessions.keys()
         deadlines = {keys.unpack_deadline(key) for key, _ in self.table("deadlines")}
         watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
         for _, time_ms, session, token in timeouts - deadlines:

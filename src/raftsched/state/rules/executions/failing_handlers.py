@@ -2,14 +2,14 @@
 
 scheduler/circuits.py explains the terms. A failure counts in these circuits:
 
-* that of its *flow*, the executions of one tenant and handler;
-* that of its handler, unless the flow has tripped. It trips only on the failures of several tenants, so it catches an
+* that of its *pair*, the executions of one tenant and handler;
+* that of its handler, unless the pair has tripped. It trips only on the failures of several tenants, so it catches an
   outage that hits thousands of tenants with one job each, but ignores one tenant's bad jobs;
 * those of its queue and its tenant, if their limits have a circuit breaker. These open, but never pace.
 
 The failures of an ejected worker (outlier_detection.py) trip nothing.
 
-Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 quick failures the flow trips, and starts
+Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 quick failures the pair trips, and starts
 16 jobs a second as before. Under a breaker it starts a probe every 1 to 15 s, and a failed probe costs no attempt.
 """
 
@@ -26,14 +26,14 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler import baselines
-from raftsched.state.scheduler.circuits import flow_parts
-from raftsched.state.scheduler.limits import flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.circuits import pair_parts
+from raftsched.state.scheduler.limits import handler_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.store import arrays
 from raftsched.store.arrays import Mask, Records
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Baseline, Circuit
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
-from raftsched.store.queues.outlier_rows import Pool
+from raftsched.store.queues.outlier_rows import HandlerPool
 
 # The fewest failures that trip a circuit, and the fewest that pace a handler which has never succeeded.
 MIN_FAILURES, MIN_FAILURES_WITHOUT_SUCCESS = 10, 100
@@ -127,15 +127,15 @@ def _vote(candidate: int, lead: int, voted: int) -> tuple[int, int]:
 
 
 def _set_rate(context: ApplyContext, slot: int, circuit: Circuit) -> None:
-    """Gives a circuit that has tripped the rate for its state. A handler's paced flows share its baseline."""
+    """Gives a circuit that has tripped the rate for its state. A handler's paced pairs share its baseline."""
     circuits, now_ms = context.limits.circuits, context.now_ms
     circuit.content, circuit.at_ms = content_at(circuit, now_ms), now_ms
     if circuit.opened_ms:
         circuit.rate = -(-EXECUTION // min(max((now_ms - circuit.opened_ms) // 4, MIN_PROBE_MS), MAX_PROBE_MS))
     elif slot < 0:
-        _, handler = flow_parts(slot)
-        flows = circuits.tripped_flows.get(handler, 0) + (slot not in circuits.tripped)
-        circuit.rate = max(_MIN_RATE, baselines.rate_of(circuits.baselines[handler_slot(handler)]) // flows)
+        _, handler = pair_parts(slot)
+        pairs = circuits.tripped_pairs.get(handler, 0) + (slot not in circuits.tripped)
+        circuit.rate = max(_MIN_RATE, baselines.rate_of(circuits.baselines[handler_slot(handler)]) // pairs)
     elif baseline := circuits.baselines.get(slot):
         circuit.rate = max(_MIN_RATE, baselines.rate_of(baseline))
     else:
@@ -202,11 +202,11 @@ class _FailureCounter:
         """Counts one failure, and returns whether it is spared."""
         session, token, leased_ms, is_first = lease
         now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
-        slots = [of_handler := handler_slot(handler), of_flow := flow_slot(tenant, handler)]
+        slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler)]
         if self._limits.breakers:
             slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
         ejections = self._context.outliers.ejections.by_session.get(session)
-        is_ejected = bool(ejections and Pool(settings.source.queue, settings.source.handler) in ejections)
+        is_ejected = bool(ejections and HandlerPool(settings.source.queue, settings.source.handler) in ejections)
         is_spared = False
         for slot in slots:
             circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()
@@ -214,7 +214,7 @@ class _FailureCounter:
                 is_spared |= now_ms - circuit.opened_ms < MAX_SPARING_MS
                 circuit.probe_turn += token > circuit.token
                 circuit.probes += is_first and token > circuit.token
-            elif is_ejected or (slot == of_handler and of_flow in tripped):
+            elif is_ejected or (slot == of_handler and of_pair in tripped):
                 continue
             self._changed[slot] = circuit
             circuit.streak_ms, circuit.failed_ms = circuit.streak_ms if circuit.streak else now_ms, now_ms
@@ -227,7 +227,7 @@ class _FailureCounter:
             circuit.score = min(circuit.score + 1, MIN_FAILURES + slack)
             is_of_one_tenant = slot == of_handler and _is_clear(circuit, circuit.tenant_lead)
             if circuit.score >= MIN_FAILURES and not circuit.opened_ms and not is_of_one_tenant:
-                may_pace = slot in (of_handler, of_flow) and _took_time(self._context, leased_ms)
+                may_pace = slot in (of_handler, of_pair) and _took_time(self._context, leased_ms)
                 self._trip_if_due(slot, circuit, baseline, slack, may_pace=may_pace)
         return is_spared
 

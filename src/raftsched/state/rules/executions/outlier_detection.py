@@ -26,7 +26,7 @@ from raftsched.state.scheduler.outliers import FIRST_PROBE_MS, LONGEST_PROBE_MS,
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.outlier_rows import Ejection, Pool, Window
+from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
 
 # One attempt, in the unit of a window. After each failure, a window is scaled down to at most _WINDOW_SIZE.
 _ONE = 1_000
@@ -131,9 +131,9 @@ class _Running:
 
     def __init__(self, context: ApplyContext) -> None:
         self._context = context
-        self._leases: dict[int, Mapping[Pool, tuple[Ints, Ints]]] = {}
+        self._leases: dict[int, Mapping[HandlerPool, tuple[Ints, Ints]]] = {}
 
-    def tenants(self, sessions: list[int], pool: Pool, from_ms: int = 0, until_ms: int = keys.MAX_MS) -> Ints:
+    def tenants(self, sessions: list[int], pool: HandlerPool, from_ms: int = 0, until_ms: int = keys.MAX_MS) -> Ints:
         """Returns the tenants of the pool's unfinished attempts that were leased between the two times."""
         self._leases |= {one: _newest_leases(self._context, one) for one in sessions if one not in self._leases}
         found = [arrays.ints([])]
@@ -145,7 +145,7 @@ class _Running:
 class _Comparison:
     """Compares workers with the rest of their pool. It caches its counts, so it is valid until windows change."""
 
-    def __init__(self, context: ApplyContext, pool: Pool, running: _Running) -> None:
+    def __init__(self, context: ApplyContext, pool: HandlerPool, running: _Running) -> None:
         self._context = context
         self._pool = pool
         self._running = running
@@ -200,7 +200,7 @@ def _may_blame_worker(context: ApplyContext, ended: ExecutionBatch, details: Seq
     return np.array([*map(known.__getitem__, cases)], np.bool_)
 
 
-def _count_failures(context: ApplyContext, session: int, pool: Pool, tenants: Ints) -> list[int]:
+def _count_failures(context: ApplyContext, session: int, pool: HandlerPool, tenants: Ints) -> list[int]:
     """Adds a failure for each item of `tenants`, and returns the keys of the changed windows that are now failing."""
     windows, added = dict(context.outliers.windows.get(session, pool) or {}), dict[int, int]()
     for tenant, count in arrays.counts_by_value(tenants).items():
@@ -239,14 +239,14 @@ def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) ->
 
 
 def _note_failed_probes(
-    context: ApplyContext, session: int, pool: Pool, ejection: Ejection, failed: ExecutionBatch
+    context: ApplyContext, session: int, pool: HandlerPool, ejection: Ejection, failed: ExecutionBatch
 ) -> None:
     if count := int(np.count_nonzero(failed["token"] > ejection.token)):
         changed = ejection._replace(failed_probes=ejection.failed_probes + count, execution=failed.ids.item(-1))
         context.outliers.set_ejection(session, pool, changed)
 
 
-def _note_own_success(context: ApplyContext, session: int, pool: Pool, ejection: Ejection, token: int) -> None:
+def _note_own_success(context: ApplyContext, session: int, pool: HandlerPool, ejection: Ejection, token: int) -> None:
     """A probe's success ends the ejection. An older attempt may have begun before the fault, so it proves less."""
     outliers = context.outliers
     if token > ejection.token:
@@ -255,7 +255,7 @@ def _note_own_success(context: ApplyContext, session: int, pool: Pool, ejection:
         outliers.set_ejection(session, pool, None)
 
 
-def _recover(context: ApplyContext, session: int, pool: Pool, ejection: Ejection) -> None:
+def _recover(context: ApplyContext, session: int, pool: HandlerPool, ejection: Ejection) -> None:
     """Ends an ejection. If it was brief, the worker's windows stay open and begin with successes.
 
     The cause was then probably one large report, whose successes came before any window could count them. Without a
@@ -266,13 +266,13 @@ def _recover(context: ApplyContext, session: int, pool: Pool, ejection: Ejection
     context.outliers.set_windows(session, pool, dict.fromkeys(tenants, Window(0, _WINDOW_SIZE, context.now_ms)))
 
 
-def _readmit_majority(context: ApplyContext, pool: Pool, comparison: _Comparison) -> None:
+def _readmit_majority(context: ApplyContext, pool: HandlerPool, comparison: _Comparison) -> None:
     for session, ejection in sorted(context.outliers.ejections.by_pool.get(pool, {}).items()):
         if not comparison.is_minority(session, ejection):
             context.outliers.set_ejection(session, pool, None)
 
 
-def _review(context: ApplyContext, pool: Pool, running: _Running) -> None:
+def _review(context: ApplyContext, pool: HandlerPool, running: _Running) -> None:
     """Checks a pool's ejections against its current members, and against the attempts that those have run for long."""
     outliers, comparison = context.outliers, _Comparison(context, pool, running)
     _readmit_majority(context, pool, comparison)
@@ -287,7 +287,7 @@ def _review(context: ApplyContext, pool: Pool, running: _Running) -> None:
             outliers.set_ejection(session, pool, None)
 
 
-def _newest_leases(context: ApplyContext, session: int) -> Mapping[Pool, tuple[Ints, Ints]]:
+def _newest_leases(context: ApplyContext, session: int) -> Mapping[HandlerPool, tuple[Ints, Ints]]:
     """Returns, by pool, the lease time and the tenant of each profile in the session's newest lease blocks."""
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
     has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
@@ -338,11 +338,11 @@ def _tenants(columns: ProfileColumns) -> Ints:
     return (columns["namespace"] << _TENANT_BITS) ^ columns["tenant"]
 
 
-def _pool_of(traits: Traits) -> Pool:
-    return Pool(traits.source.queue, traits.source.handler)
+def _pool_of(traits: Traits) -> HandlerPool:
+    return HandlerPool(traits.source.queue, traits.source.handler)
 
 
-def _by_pool(columns: ProfileColumns, pools: list[Pool]) -> Iterator[tuple[Pool, Ints]]:
+def _by_pool(columns: ProfileColumns, pools: list[HandlerPool]) -> Iterator[tuple[HandlerPool, Ints]]:
     """Yields each of the pools with the positions of its items."""
     if numbers := {pool: number for number, pool in enumerate(pools)}:
         for number, positions in arrays.positions_by_value(columns.each(lambda one: numbers.get(_pool_of(one), -1))):

@@ -38,7 +38,7 @@ class WorkerPools:
     def join(self, session: int) -> None:
         """Moves a session to its pool. Call it when the session's separate slots have changed."""
         self.leave(session)
-        separate = self._occupancy.pools.get(session)
+        separate = self._occupancy.slot_pools.get(session)
         parts = [self._groups.handlers_of(session).digest, separate.handlers.digest if separate else b""]
         parts += [queue.encode() for queue in sorted(set(self._sessions[session].queues))]
         pool = self._pools[session] = 2 * int.from_bytes(hashlib.blake2b(b"\0".join(parts), digest_size=7).digest())
@@ -58,13 +58,13 @@ class WorkerPools:
 
     def of_lease(self, session: int, handlers: HandlerSet) -> int:
         """Returns the pool whose slots a lease for these of the session's handlers fills."""
-        separate = self._occupancy.pools.get(session)
+        separate = self._occupancy.slot_pools.get(session)
         return self._pools[session] + bool(separate and handlers.names and separate.handlers.has_all(handlers.names))
 
     def of_executions(self, sessions: Ints, profiles: ProfileColumns) -> Ints:
         pools = arrays.ints([*map(self._pools.__getitem__, sessions.tolist())])
-        for _, own in arrays.positions_by_value(pools) if self._occupancy.pools else ():
-            if separate := self._occupancy.pools.get(sessions.item(own[0])):
+        for _, own in arrays.positions_by_value(pools) if self._occupancy.slot_pools else ():
+            if separate := self._occupancy.slot_pools.get(sessions.item(own[0])):
                 pools[own] += _is_among(profiles.take(own), separate.handlers)
         return pools
 
@@ -72,12 +72,12 @@ class WorkerPools:
         """Returns the slots of a pool. A session that has not stated its slots counts with what it has leased."""
         members, occupancy = self._members[pool - pool % 2], self._occupancy
         if pool % 2:
-            return sum([occupancy.pools[session].slots for session in members])
+            return sum([occupancy.slot_pools[session].slots for session in members])
         return sum(map(occupancy.slots.get, members, map(occupancy.leased.get, members, repeat(0))))
 
     @property
     def are_several(self) -> bool:
-        return len(self._members) > 1 or bool(self._occupancy.pools)
+        return len(self._members) > 1 or bool(self._occupancy.slot_pools)
 
     def groups_with_room(self, queue: str) -> list[HandlerSet]:
         """Returns the handlers of those worker groups of a queue in which a worker has a free slot."""
