@@ -31,7 +31,7 @@ def explain_job_ahead(ctx: ExplainContext, job: int, subject: str) -> list[Expla
         command = f"execution tree {families.get(ctx.view, family).execution}"
     elif execution := next(key_holders.holders_below(ctx.view, root, key_holders.HANDLER), 0):
         stopping = next(key_holders.handlers_of(ctx.view, execution))
-        summary = f"waits for the handler of execution {execution}, which holds its key, to stop"
+        summary = f"waits for the timed-out or cancelled handler of execution {execution}, which holds its key, to stop"
         remedy, command = f"wait, at most until {ctx.ahead(stopping.until_ms)}, or stop that worker", ""
     return [make_explanation("WAITS_FOR_KEY", f"{subject} {summary}", remedy, command, blocking_job_ids=[ahead])]
 
