@@ -7,6 +7,7 @@ import pytest
 from tests.sim.freezes import run_freezes
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 22))])
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 22))
 def test_no_long_job_starts_again(tmp_path: Path, seed: int) -> None:
     run_freezes(seed, tmp_path)

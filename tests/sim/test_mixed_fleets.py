@@ -11,12 +11,12 @@ from tests.sim.world.timeline import Violation
 
 # A quick seed of each scenario, with its violation at level 5.
 CASES = [
-    pytest.param(8, "unfair shares", marks=pytest.mark.soak),
+    (32, "unfair shares"),
     pytest.param(9, "unfair shares", marks=pytest.mark.soak),
     (10, "long wait"),
     (11, "uneven placement"),
     pytest.param(12, "dead letters", marks=pytest.mark.soak),
-    (21, "lost attempts"),
+    pytest.param(21, "lost attempts", marks=pytest.mark.soak),
     (22, "exceeded limit"),
     (47, "out of order"),
 ]
