@@ -7,7 +7,7 @@ handler gets the same share with a million keys as with none.
 
 import struct
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice, pairwise
 
 import numpy as np
@@ -99,14 +99,17 @@ class KeyQueues:
     def has_changed(self) -> bool:
         return bool(self._changed)
 
-    def admit(self, capacity: Capacity) -> tuple[Records, Records]:
-        """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now."""
+    def admit(self, capacity: Capacity, newest_popped: Mapping[int, int]) -> tuple[Records, Records]:
+        """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now.
+
+        Both may omit waiters that stay admitted, if those are newer than the key's execution in `newest_popped`.
+        """
         before: list[bytes] = []
         after: list[lanes.Entries] = []
         for rank, changed in self._changed.items():
             queues, admitted = self._waiters[rank], self._admitted[rank]
-            before += changed.values()
-            for key in changed:
+            for key, earlier in changed.items():
+                before.append(earlier)
                 admitted.pop(key, None)
                 if (size := len(waiters := queues[key]) // WAITER_BYTES) >= lanes.FULL:
                     self.full.add((rank, key))
@@ -122,6 +125,8 @@ class KeyQueues:
                 if count < size:
                     admitted[key] = count
                 after.append(waiters[: count * WAITER_BYTES])
+                if count > 1 and lanes.oldest(waiters) > newest_popped.get(key, 0):
+                    before[-1], after[-1] = _without_overlap(earlier, after[-1])
             if not queues:
                 del self._waiters[rank], self._admitted[rank]
         self._changed = {}
@@ -230,8 +235,17 @@ def _by_key(records: Records, blocks: Ints | int) -> Iterator[tuple[int, list[in
         yield ranks.item(start), keys[start:stop].tolist(), parts[start:stop]
 
 
+def _without_overlap(before: bytes, after: lanes.Entries) -> tuple[bytes, lanes.Entries]:
+    """Drops the waiters that both have, if the two differ only at their ends. A high limit admits thousands."""
+    start = before.find(after[:WAITER_BYTES])
+    size = min(len(before) - start, len(after))
+    if start < 0 or start % WAITER_BYTES or not before.startswith(after[:size], start):
+        return before, after
+    return before[:start] + before[start + size :], after[size:]
+
+
 def _count_alike(packed: lanes.Entries) -> int:
     """Counts the leading waiters that state the same limit and rate. A waiter with others must first come to lead."""
     waiters = np.frombuffer(packed, WAITER)
-    limits, rates = waiters["concurrency_limit"], waiters["concurrency_rate"]
+    limits, rates = arrays.ints(waiters["concurrency_limit"]) & ~LARGE_LANE, waiters["concurrency_rate"]
     return int(((limits != limits[0]) | (rates != rates[0])).argmax()) or len(waiters)

@@ -1,8 +1,11 @@
 """A concurrency key is a lock: its executions start oldest first, and it earns them no share."""
 
 from functools import partial
+from unittest import mock
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.state.scheduler import key_queues
 from raftsched.store import keys
 from tests.unit.state.support.limits import counts
 from tests.unit.state.support.machines import QUEUE, Node, create_command
@@ -55,3 +58,20 @@ def test_a_key_for_each_job_earns_a_handler_nothing(node: Node) -> None:
     leased = node.lease(node.open_session(), 10)
     assert counts(node, leased) == {"h": 5, "g": 5}
     assert leased.jobs[:5] == (1, 2, 3, 4, 5)
+
+
+def test_a_large_payload_that_no_worker_accepts_keeps_only_one_place(node: Node) -> None:
+    large = keyed(1, concurrency_limit=3, payloads=[bytes(SMALL_PAYLOAD_MAX_BYTES + 1)])
+    node.batch(large, keyed(5, concurrency_limit=3))
+    node.fire()
+    assert node.lease(open_with(node, "h")).jobs == (2, 3)
+
+
+def test_the_work_of_a_lease_does_not_grow_with_the_limit_of_a_key(node: Node) -> None:
+    node.do(keyed(600, concurrency_limit=500))
+    node.fire()
+    with mock.patch.object(key_queues, "except_for", wraps=key_queues.except_for) as compare:
+        leased = node.lease(node.open_session(), 2)
+        node.ack(leased.token, leased.executions)
+    assert max(len(call.args[0]) for call in compare.call_args_list) == 2
+    assert run_all(node) == [*range(3, 601)]
