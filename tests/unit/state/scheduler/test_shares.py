@@ -211,3 +211,10 @@ def test_leases_from_before_the_upgrade_count(node: Node, tmp_path: Path) -> Non
     other = replayed(node, tmp_path / "other", range(len(node.entries)))
     assert (other.machine.digest, other.dump()) == (node.machine.digest, node.dump())
     other.machine.close()
+
+
+def test_a_batch_with_a_tenant_for_each_job_delays_no_other_handler_if_its_jobs_end_together(node: Node) -> None:
+    add_backlog(node, "batch", 100, 100, tenants=[f"t{number}" for number in range(100)])
+    (worker := Worker(node, 4)).run(200)
+    add_backlog(node, "tick", 1, 100, handler="other")
+    assert "tick" in worker.run(100)

@@ -150,9 +150,18 @@ class Division:
         # Of two equal tenants, the one with the older execution wins. But a handler without any slot goes first, or a
         # schedule would wait for the whole of a batch that has a tenant for each job.
         ages = lanes.oldest - lanes.oldest.min()
-        ties = np.minimum.reduceat(ages + (ages.max() + 1) * (accounts.held(self._handler_keys)[0] > 0), firsts)
+        ties = np.minimum.reduceat(ages + (ages.max() + 1) * self._handler_turns(), firsts)
         granted = tenants.divide(np.add.reduceat(supply, firsts), granted[present], self._slots_per_lease, ties)
         return tier.divide(supply, granted, self._slots_per_lease)
+
+    def _handler_turns(self) -> Ints:
+        """Ranks the lanes' handlers: those without a slot by the time of their last lease, and then all others.
+
+        Short jobs are often reported together, so even a busy handler may hold nothing at the time of a lease.
+        """
+        charged_ms = self._accounts.table.get(self._handler_keys)[:, CHARGED_MS]
+        turns = arrays.distinct(charged_ms).searchsorted(charged_ms)
+        return np.where(self._accounts.held(self._handler_keys)[0] > 0, len(turns), turns)
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
         """Makes both divisions. `ledger` ascends, and has a position for each lane."""
