@@ -3,34 +3,37 @@
 import pytest
 
 from raftsched.model import levels
+from tests.sim.mixed_fleets import scenarios
 from tests.sim.mixed_fleets.runner import run_mixed_fleet
-from tests.sim.mixed_fleets.scenarios import SCENARIOS
+from tests.sim.mixed_fleets.scenarios import SCENARIOS, Scenario
 from tests.sim.mixed_fleets.shares import fair_slots
 from tests.sim.mixed_fleets.world import Workload
 from tests.sim.world.timeline import Violation
 
 # A quick seed of each scenario, with its violation at level 5.
 CASES = [
-    (32, "unfair shares"),
-    pytest.param(9, "unfair shares", marks=pytest.mark.soak),
-    (10, "long wait"),
-    (11, "uneven placement"),
-    pytest.param(12, "dead letters", marks=pytest.mark.soak),
-    pytest.param(21, "lost attempts", marks=pytest.mark.soak),
-    (22, "exceeded limit"),
-    (47, "out of order"),
+    (scenarios.shares, 32, "unfair shares"),
+    pytest.param(scenarios.contended_limit, 9, "unfair shares", marks=pytest.mark.soak),
+    (scenarios.short_behind_long, 10, "long wait"),
+    (scenarios.burst, 11, "uneven placement"),
+    pytest.param(scenarios.broken_worker, 12, "dead letters", marks=pytest.mark.soak),
+    pytest.param(scenarios.vanishing_worker, 21, "lost attempts", marks=pytest.mark.soak),
+    (scenarios.slow_service, 22, "exceeded limit"),
+    (scenarios.key_order, 47, "out of order"),
+    pytest.param(scenarios.outage, 116, "flooded service", marks=pytest.mark.soak),
 ]
 
 
-@pytest.mark.parametrize(("seed", "violation"), CASES)
-def test_a_scenario_passes_and_fails_at_level_5(seed: int, violation: str) -> None:
-    run_mixed_fleet(seed)
+@pytest.mark.parametrize(("scenario", "seed", "violation"), CASES)
+def test_a_scenario_passes_and_fails_at_level_5(scenario: Scenario, seed: int, violation: str) -> None:
+    run_mixed_fleet(seed, scenario=scenario)
     with pytest.raises(Violation, match=violation):
-        run_mixed_fleet(seed, levels.LEVEL_5)
+        run_mixed_fleet(seed, levels.LEVEL_5, scenario)
 
 
 def test_a_seed_always_runs_alike() -> None:
-    assert run_mixed_fleet(30) == run_mixed_fleet(30)
+    first, second = (run_mixed_fleet(30, scenario=scenarios.slow_service) for _ in range(2))
+    assert first == second
 
 
 def test_fair_slots_follow_the_tiers_and_pass_on_what_a_cap_leaves() -> None:

@@ -3,13 +3,15 @@
 import math
 import random
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate
 
 from tests.sim.mixed_fleets.shares import TIERS, fair_slots
 from tests.sim.mixed_fleets.world import HANDLERS, QUEUES, Fleet, Host, Run, Workload
 from tests.sim.world.timeline import Violation
+
+Scenario = Callable[[Fleet], str]
 
 # A freed slot may stay empty for this long, while the result travels to the cluster and the next lease comes back.
 REFILL_S = 0.05
@@ -19,6 +21,8 @@ START_S = 1.0
 IDLE_FRACTION = 0.05
 # A share may be off by this fraction of itself, plus this fraction of all slots.
 SHARE_ERROR, FLEET_ERROR = 0.2, 0.03
+# An open circuit breaker probes at least this often.
+PROBE_S = 15
 KEY_PER_JOB = "job {}"
 
 
@@ -151,6 +155,35 @@ def key_order(fleet: Fleet) -> str:
     return f"{len(order)} jobs in order"
 
 
+def outage(fleet: Fleet) -> str:
+    """A service fails beside a backlog. It gets no more calls than before, and under a breaker no job dies."""
+    # Paced attempts start one at a time, which is slow to simulate for large workers.
+    fleet.hosts = [Host(min(host.slots, 16)) for host in fleet.hosts]
+    rng, count = fleet.rng, 200 + 12 * fleet.slots
+    workload = Workload(rng.choice((1, 2)), key=rng.choice(("", KEY_PER_JOB)))
+    scope = rng.choice(("", "", "", "queue", "tenant", "handler"))
+    fleet.start()
+    if scope:
+        fleet.put_limit(scope, "*" if scope == "handler" else getattr(workload, scope), circuit_breaker=True)
+    fleet.send(workload, count)
+    fleet.wait(3 * workload.run_s)
+    fleet.is_service_down = True
+    fleet.wait(down_s := 30 if scope else 6 * workload.run_s)
+    fleet.is_service_down = False
+    calls_per_s = 1 if scope else fleet.slots / workload.run_s
+    # The outage shows only after some failures, and by then each slot has made further calls.
+    most = round(20 + 3 * fleet.slots + (1 + SHARE_ERROR) * calls_per_s * down_s)
+    calls = f"{fleet.refused} calls in {down_s} s, of at most {most}, with {f'a {scope}' if scope else 'no'} breaker"
+    _require(fleet.refused <= most, f"flooded service: {calls}")
+    begun = len(fleet.runs)
+    _require(fleet.wait(PROBE_S + START_S, lambda: len(fleet.runs) > begun), "long wait: no job ran after the outage")
+    rest_s = PROBE_S + fleet.waiting[workload] / fleet.slots * (workload.run_s + REFILL_S)
+    is_done = fleet.wait(rest_s, lambda: fleet.waiting[workload] <= fleet.dead_letters)
+    _require(is_done, f"long wait: {fleet.waiting[workload]} of {count} jobs have not run")
+    _require(not (scope and fleet.dead_letters), f"dead letters: {fleet.dead_letters} of {count} under a breaker")
+    return f"{calls}; {fleet.dead_letters} of {count} are dead letters"
+
+
 SCENARIOS = (
     shares,
     contended_limit,
@@ -160,6 +193,7 @@ SCENARIOS = (
     vanishing_worker,
     slow_service,
     key_order,
+    outage,
 )
 
 

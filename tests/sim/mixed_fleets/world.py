@@ -60,7 +60,7 @@ class Run:
 
 
 class Fleet:
-    """A scenario may change `hosts` before it calls `start`. `runs` is in order of start, and omits broken hosts."""
+    """A scenario may change `hosts` before it calls `start`. `runs` is in order of start, and omits failures."""
 
     def __init__(self, simulation: Simulation, start_worker: StartWorker, rng: random.Random) -> None:
         self.rng = rng
@@ -72,6 +72,8 @@ class Fleet:
         self.runs: list[Run] = []
         # The jobs that were sent and have not begun.
         self.waiting: Counter[Workload] = Counter()
+        # While the service that all handlers call is down, they fail like a broken host. `refused` counts those calls.
+        self.is_service_down, self.refused = False, 0
         self._sent: list[tuple[Workload, float]] = []
         self._begun: set[int] = set()
         self._simulation, self._start_worker = simulation, start_worker
@@ -135,6 +137,10 @@ class Fleet:
         if host.is_broken:
             await asyncio.sleep(0.001)
             raise OSError("this host is broken")
+        if self.is_service_down:
+            self.refused += 1
+            await asyncio.sleep(0.001)
+            raise ConnectionRefusedError("the service is down")
         workload, sent_s = self._sent[job := int(payload)]
         self.runs.append(run := Run(job, workload, host, context.attempt, sent_s, self.now_s))
         self.waiting[workload] -= job not in self._begun
