@@ -257,7 +257,7 @@ def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
 
 def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
     if put.circuit_breaker:
-        levels.require(levels.CIRCUITS, level_of(ctx.view), field="limit.circuit_breaker")
+        levels.require(levels.CIRCUITS, level_of(ctx.view), field="circuit_breaker")
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
     stored = ctx.view.get(ctx.view.tables.limits, keys.limit(put.scope, put.name))
     if stored is None:
@@ -280,9 +280,8 @@ def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
         rate_per_s=limit.rate / 1000,
         burst=burst_of(limit.rate, limit.burst),
         weight=limit.weight or 1,
-        circuit_breaker=limit.circuit_breaker,
     )
-    return dict(differences.texts(message))
+    return dict(differences.texts(message), circuit_breaker="true" if limit.circuit_breaker else "false")
 
 
 def plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:

@@ -1,0 +1,48 @@
+"""A limit's circuit breaker in the files of `raftsched apply`."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from raftsched.model import levels
+from tests.unit.api.support import running_api
+from tests.unit.cli.apply.support import refusal
+from tests.unit.cli.conftest import CommandLine
+
+WITHOUT = b"application: shop\nlimits:\n  queue:\n    q:\n      concurrency: 2\n"
+WITH = WITHOUT + b"      circuit_breaker: true\n  handler:\n    '*': {circuit_breaker: true}\n"
+
+
+def breakers(cli: CommandLine) -> dict[str, bool]:
+    return {one["name"]: one["circuit_breaker"] for one in cli.document("limit", "list")["limits"]}
+
+
+async def test_breakers_are_planned_applied_and_removed(tmp_path: Path) -> None:
+    def check(cli: CommandLine) -> None:
+        cli.text("apply", "-", given=WITHOUT)
+        assert "circuit_breaker: false -> true" in cli.text("apply", "-", "--dry-run", given=WITH)
+        assert breakers(cli) == {"q": False}
+        cli.text("apply", "-", given=WITH)
+        assert breakers(cli) == {"q": True, "*": True}
+        assert cli.text("apply", "-", given=WITH) == "2 unchanged\n"
+        assert "circuit_breaker: true -> false" in cli.text("apply", "-", "--prune", given=WITHOUT)
+        assert breakers(cli) == {"q": False}
+        _, error = cli.failure("apply", "-", given=WITH.replace(b"handler", b"tenant"))
+        assert error["message"].startswith('-:8: limits.tenant."*".circuit_breaker: ')
+
+    async with running_api(tmp_path) as api:
+        await asyncio.to_thread(check, CommandLine(api.address))
+
+
+@pytest.mark.parametrize("options", [(), ("--dry-run",)])
+async def test_a_breaker_needs_its_level(tmp_path: Path, options: tuple[str, ...]) -> None:
+    async with running_api(tmp_path, level=levels.CIRCUITS - 1) as api:
+        cli = CommandLine(api.address)
+        _, error = await asyncio.to_thread(cli.failure, "apply", "-", *options, given=WITH)
+        assert (error["reason"], error["field"]) == ("NODE_TOO_OLD", "limits.queue.q.circuit_breaker")
+        assert await asyncio.to_thread(breakers, cli) == {}
+
+
+def test_the_option_is_a_boolean() -> None:
+    assert "limits.queue.q.circuit_breaker" in refusal("limits: {queue: {q: {circuit_breaker: 5}}}")
