@@ -18,6 +18,7 @@ from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.placement import Division, Placement, Work
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.dispatch.slot_pool_shares import lease_caps
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNPOOLED, POOLING_UNSPECIFIED, Pooling
@@ -82,7 +83,9 @@ class LeasePlanner:
         self._overdue_probes = ejected_streams.OverdueProbes(machine, self._newest_by_session)
         # The streams whose workers owe a response to a lease, each with its deadline, in the order of their leases.
         self._unconfirmed: OrderedDict[Stream, float] = OrderedDict()
-        # The streams that the current plan must skip, because it leases for their `pooled` or their `whole`.
+        # The current plan's bounds for the streams that must leave credit to their `pooled` or their `whole`.
+        self._caps: dict[Stream, int] = {}
+        # The streams that it must skip, because their bound is 0, or it leases for their `pooled` or their `whole`.
         self._skipped: set[Stream] = set()
         # The groups of each queue, by their queues, handlers and pooling. No group is empty.
         self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet, Pooling], Group]] = {}
@@ -314,7 +317,6 @@ class LeasePlanner:
         self._review(now_s)
         self._find_silent(now_s)
         self._placement.planned.clear()
-        self._skipped.clear()
         proposals: list[Proposal] = []
         asked: list[Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
@@ -324,6 +326,8 @@ class LeasePlanner:
             # The streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
         groups = self._awake_groups()
+        self._caps = lease_caps(self._machine, groups, now_s)
+        self._skipped = {stream for stream, cap in self._caps.items() if not cap}
         with_free_slots = self._with_free_slots(groups) if len(groups) > 1 else {}
         for group in groups:
             is_retry = group.emptied_s > max(group.served_s, now_s - _RETRY_WITHIN_S) and not group.expected
@@ -507,6 +511,7 @@ class LeasePlanner:
         for stream in self._admitted(group, self._clock.monotonic()) if counts is None else counts:
             if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
+            limit = min(limit, self._caps.get(stream, limit))
             if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > room.total):
                 room.is_full |= total < wanted
                 break
@@ -522,9 +527,9 @@ class LeasePlanner:
                 break
         return chosen
 
-    def _covered_by(self, stream: Stream, _limit: int) -> int:
+    def _covered_by(self, stream: Stream, limit: int) -> int:
         """Returns how many of the wanted executions a chosen stream accounts for."""
-        return stream.free_slots
+        return min(stream.free_slots, limit)
 
     def _in_pools(self, group: Group) -> Iterable[Stream]:
         """Returns the available streams, without those of ejected workers."""
@@ -562,7 +567,8 @@ class LeasePlanner:
         self._placement.planned[stream.session] = limit
         if sibling := stream.pooled or stream.whole:
             self._skipped.add(sibling)
-        spare, bytes_limit = stream.free_slots - limit, (stream.whole or stream).bytes_limit
+        spare = min(stream.free_slots, self._caps.get(stream, LEASE_LIMIT)) - limit
+        bytes_limit = (stream.whole or stream).bytes_limit
         return many.shares.add(
             session=stream.session, limit=limit, prefetch=max(0, -spare), spare=max(0, spare), bytes_limit=bytes_limit
         )

@@ -59,6 +59,10 @@ class Stream:
     is_silent: bool = False
     pooled: "Stream | None" = None
     whole: "Stream | None" = None
+    # For slot_pool_shares.py: this part's completions until `counted_s`, in all and with exponential decay.
+    finished: int = 0
+    recently_finished: float = 0.0
+    counted_s: float = -math.inf
     # The slot pool from the worker's Hello, until NameHandlers has registered it.
     unnamed_pool: SlotPool | None = None
     # While its worker is ejected: a group of its own, which paces its leases apart from those of `group`.

@@ -441,6 +441,10 @@ class Machine:
         """Counts a queue's ready executions for these handlers, except suspects and those known to be throttled."""
         return self._context.ready.leasable(queue, handlers)
 
+    def highest_priority(self, queue: str, handlers: HandlerSet) -> int | None:
+        """Returns the highest priority among the executions that `leasable` counts, if there are any."""
+        return self._context.ready.highest_priority(queue, handlers)
+
     def has_leases_of(self, command: command_pb2.Command) -> bool:
         """Whether `command.session` holds all leases that the command reports on."""
         return own_leases.holds_all(self._context, command.session, getattr(command, command.WhichOneof("op") or ""))

@@ -378,6 +378,11 @@ class ReadyQueue:
             return 0
         return sum([ready.leasable(handlers) for ready in self._queues[number].values()])
 
+    def highest_priority(self, queue: str, handlers: HandlerSet) -> int | None:
+        """Returns the highest priority among the executions that `leasable` counts, if there are any."""
+        priorities = self._priorities(queue) if self.leasable(queue, handlers) else ()
+        return next((LOWEST_RANK - rank for rank, ready in priorities if ready.leasable(handlers)), None)
+
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """Returns when a rate limit that throttles the queue next refills.
 
