@@ -38,7 +38,7 @@ class Session:
 class Slots:
     slots: dict[int, int] = field(default_factory=dict)
     leased: dict[int, int] = field(default_factory=dict)
-    pools: dict[int, object] = field(default_factory=dict)
+    slot_pools: dict[int, object] = field(default_factory=dict)
 
 
 @dataclass
