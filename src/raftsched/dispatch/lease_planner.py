@@ -195,7 +195,7 @@ class LeasePlanner:
         """
         if stream := self._streams.get(stream_id):
             stream.credit_total = min(stream.credit_total, total) if withdraw else max(stream.credit_total, total)
-            stream.prefetch = prefetch
+            stream.prefetch, stream.had_only_long = prefetch, False
             stream.has_prefetched |= prefetch > 0
             if not withdraw:
                 stream.most_free = max(stream.most_free, total - stream.granted - prefetch)
@@ -584,12 +584,14 @@ class LeasePlanner:
         group.guess = max(_LEAST_GUESS, min(_GUESS_GROWTH * basis, sys.maxsize))
         group.admitted = max(granted, 1) if self._has_throttled(group) else 0
         self._end_wait_if_done(group)
+        is_refused = result == LeasedMany({}) and any(self._machine.leasable(q, group.handlers) for q in group.queues)
         undelivered = []
         for position, stream in enumerate(streams):
             leased, whole = leases.get(position), stream.whole or stream
             if stream.on_leased is None:
                 undelivered += [leased] if leased else []
                 continue
+            whole.had_only_long |= is_refused
             if leased or not leases:
                 # The stream has had its turn, and goes to the end of the line.
                 group.available.pop(stream, None)

@@ -38,6 +38,8 @@ class Stream:
     takes_large: bool = False
     # Whether its latest lease had a large payload. It then gets no prefetch, so its slots bound the worker's memory.
     had_large: bool = False
+    # Whether a lease has found only executions that are too long to prefetch. The next credit clears it.
+    had_only_long: bool = False
     # None while its handlers are being registered, and after it has closed.
     group: "Group | None" = None
     # Running totals from the start of the stream: the executions that the worker accepts, and those that it has got.
@@ -75,6 +77,8 @@ class Stream:
 
     @property
     def limit(self) -> int:
+        if (self.whole or self).had_only_long:
+            return self.free_slots
         if whole := self.whole:
             return self.free_slots if whole.had_large else min(self.credit_total - self.granted, whole.limit)
         return self.free_slots if self.had_large else min(self.credit_total - self.granted, self.size_limit)

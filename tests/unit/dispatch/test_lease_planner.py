@@ -334,3 +334,15 @@ def test_streams_that_wait_for_a_limit_do_not_count_as_a_delay_of_the_node() -> 
         (proposal,) = setup.planner.plan()
         proposal.on_result(LeasedMany({0: leased(1)}))
         assert setup.planner.awaited_since_s == setup.clock.now_s
+
+
+def test_a_refused_prefetch_is_asked_for_again_only_after_new_credit() -> None:
+    setup = Setup()
+    setup.planner.credit(1, 5, 5)
+    setup.poll()
+    setup.submitted.resolve(LeasedMany({}))
+    setup.clock.now_s += EMPTY_WAIT_S
+    assert (setup.poll(), setup.limits()) == (None, [5])
+    setup.planner.credit(1, 6, 5)
+    setup.poll()
+    assert setup.limits() == [5, 6]

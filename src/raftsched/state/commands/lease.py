@@ -35,7 +35,7 @@ from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.allocation import allocate
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.retry_placement import move_retries
-from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions import family_walks
@@ -191,7 +191,8 @@ class _Leasing:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
             return measured, allocate(shares, measured.sizes[: measured.fitting])
 
-        while (selection := ready.select(queues, limit, handlers, shares[0].session)).parts:
+        session, free_slots = shares[0].session, sum([max(0, share.limit - share.prefetch) for share in shares])
+        while (selection := ready.select(queues, limit, handlers, Taker(session, max(0, limit - free_slots)))).parts:
             measured, owners = allocated(selection.ids())
             if not handlers.takes_large and _separate_large(context, ready, selection, measured.found):
                 if budget.is_spent:

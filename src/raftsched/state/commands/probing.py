@@ -7,6 +7,7 @@ its attempts to probes. Or it is a bad job, which would hide the worker's recove
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
+from raftsched.state.scheduler.selection import Taker
 from raftsched.store import arrays
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.outlier_rows import Ejection
@@ -20,7 +21,7 @@ def take_probe(
 ) -> ExecutionBatch | None:
     """Removes a probe from the ready queue: one of the executions that have failed least. Tenants take turns."""
     ready = context.ready
-    if not (selection := ready.select([queue], _CANDIDATES, handlers, session)).parts:
+    if not (selection := ready.select([queue], _CANDIDATES, handlers, Taker(session))).parts:
         return None
     found = context.executions.read(selection.ids_by_turn())
     ready.put_back(selection, found["profile"])

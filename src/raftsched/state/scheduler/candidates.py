@@ -2,7 +2,7 @@
 
 The work of a lease must not grow with the number of waiting tenants. A lease therefore compares only a *window* of
 them, and the next lease continues with the following tenants. A window is larger than the lease, and usually has all
-tenants.
+tenants. Those with the highest weights are in every window, because they are due more often than once in a cycle.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,8 +22,7 @@ from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, Tena
 from raftsched.state.scheduler.throttles import Waiter
 from raftsched.store import arrays
 
-# A window has this many more tenants than the priority gets executions. With fewer than the highest weight, a tenant
-# with that weight would not be in enough windows to get its share.
+# A window has this many more tenants than the priority gets executions.
 SPARE_TENANTS = 128
 _FIRST_ENTRY = itemgetter(slice(ENTRY_BYTES))
 
@@ -69,6 +68,11 @@ class Window:
         """The number of executions that the priority could give, if no tenant were at a limit."""
         return sum([group.count for group in self.ready.groups.values() if group not in self._barred])
 
+    @property
+    def unseen(self) -> int:
+        """The most tenants that compete outside the window."""
+        return 0 if self.is_complete else len(self.ready.tenants) - len(self.tenants)
+
     def extend_to(self, size: int) -> None:
         ready, allowance, start, misses = self.ready, self._allowance, self._start, 0
         has_limits = allowance.has_default or allowance.limited
@@ -92,8 +96,9 @@ class Window:
                     misses += 1
 
     def include(self, tenants: list[int]) -> None:
-        """Fills the window from these tenants, instead of `extend_to`."""
-        for queue in map(self.ready.tenants.__getitem__, tenants):
+        """Adds these tenants, as far as they have executions. Call it after `extend_to`, or instead."""
+        present = {queue.tenant for queue in self.tenants}
+        for queue in filter(None, [self.ready.tenants.get(tenant) for tenant in tenants if tenant not in present]):
             if not queue.is_throttled and (own := self._open_lanes(queue)):
                 self.tenants.append(queue)
                 self.lanes.append(own)

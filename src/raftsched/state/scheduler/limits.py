@@ -14,6 +14,7 @@ import copy
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from heapq import nsmallest
 from itertools import filterfalse
 from operator import invert
 
@@ -38,6 +39,7 @@ _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
 _KEY = 15 << 32
 # More than any lease asks for.
 _UNLIMITED = 1 << 29
+_MOST_HEAVY = 256
 DEFAULT_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_TENANT, DEFAULT_LIMIT_TENANT)
 ALL_HANDLERS_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_HANDLER, ALL_HANDLERS)
 
@@ -121,6 +123,8 @@ class Limits:
         self.leased_by_slot: Mapping[int, int] = self._leased
         # By id: the weight of each tenant that has a row.
         self.weights: dict[int, int] = {}
+        # Caches `heaviest_tenants` until a weight changes.
+        self._heaviest: list[int] | None = None
         # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
         self.tenants: set[bytes] = set()
         self.handlers: set[bytes] = set()
@@ -199,8 +203,8 @@ class Limits:
         self._limits[slot] = (key, row)
         self.limited.add(slot)
         (self.breakers.add if row.circuit_breaker else self.breakers.discard)(key)
-        if _is_of_tenant(slot):
-            self.weights[row.id] = row.weight
+        if _is_of_tenant(slot) and self.weights.get(row.id) != row.weight:
+            self.weights[row.id], self._heaviest = row.weight, None
         self._names_of(slot).add(keys.pack_small_id(row.id))
 
     def _names_of(self, slot: int) -> set[bytes]:
@@ -213,6 +217,7 @@ class Limits:
             self.limited.remove(slot)
         if _is_of_tenant(slot):
             del self.weights[row.id]
+            self._heaviest = None
         self._names_of(slot).discard(keys.pack_small_id(row.id))
         self._writer.delete(self._table, key)
 
@@ -292,6 +297,13 @@ class Limits:
     def weight(self, tenant: int) -> int:
         default = self.default
         return self.weights.get(tenant, default.weight if default and tenant != default.id else 1)
+
+    def heaviest_tenants(self) -> list[int]:
+        """Returns the tenants with a weight above 1, or the first _MOST_HEAVY of them by weight."""
+        if self._heaviest is None:
+            ranked = nsmallest(_MOST_HEAVY, [(-weight, one) for one, weight in self.weights.items() if weight > 1])
+            self._heaviest = [tenant for _, tenant in ranked]
+        return self._heaviest
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot admits now, or None if the slot is unlimited."""
@@ -451,7 +463,7 @@ class Allowance:
         self.now_ms = now_ms
         # The slots that have a row or a tripped circuit, and the weights of the tenants that have a row.
         self.limited, self.weights = limits.limited, limits.weights
-        self.weight = limits.weight
+        self.weight, self.heaviest_tenants = limits.weight, limits.heaviest_tenants
         # By slot: the circuits that have tripped.
         self.circuits = limits.circuits.tripped
         # The ids of the handlers for which a `pair_slot` is in `limited`.

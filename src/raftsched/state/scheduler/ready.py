@@ -29,7 +29,7 @@ from raftsched.state.scheduler.limits import (
 )
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.selector import Selector
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
@@ -280,11 +280,11 @@ class ReadyQueue:
 
     # --- leasing ---
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, session: int, /) -> Selection:
-        """Chooses up to `limit` executions that these handlers can run, for the worker pool of an open session."""
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, taker: Taker, /) -> Selection:
+        """Chooses up to `limit` executions that these handlers can run."""
         self.flush()
         selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))
-        Selector(self, selection, queues, handlers, session).take(limit)
+        Selector(self, selection, queues, handlers, taker).take(limit)
         return selection
 
     def unpaused_queues(self) -> list[tuple[int, str]]:

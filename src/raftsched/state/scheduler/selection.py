@@ -1,6 +1,7 @@
 """The executions that a lease has chosen, until `ReadyQueue.take` makes the choice final or `put_back` undoes it."""
 
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import numpy as np
 
@@ -9,6 +10,13 @@ from raftsched.state.scheduler.lanes import ENTRY
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
+
+
+class Taker(NamedTuple):
+    """Whom a selection is for: any open session of the worker pool, and how many executions would wait for a slot."""
+
+    session: int
+    prefetch: int = 0
 
 
 @dataclass(slots=True)
@@ -22,6 +30,10 @@ class Selection:
     cursors: dict[tuple[Scope, bytes], dict[int, int]] = field(default_factory=dict)
     # The keys and the earlier rows of the accounts that were charged, oldest first.
     charged: list[tuple[Ints, Ints]] = field(default_factory=list)
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.parts.values())) // ENTRY.itemsize
 
     def add(self, queue: int, rank: int, entries: Records) -> None:
         self.parts[queue, rank] = self.parts.get((queue, rank), b"") + entries.tobytes()

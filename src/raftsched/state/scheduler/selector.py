@@ -10,11 +10,11 @@ from raftsched.state.scheduler import breaker_probes, candidates, key_queues
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
-from raftsched.state.scheduler.cursors import SHARED
-from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
+from raftsched.state.scheduler.cursors import SHARED, Scope
+from raftsched.state.scheduler.lanes import ENTRY, KEY_BITS, Entries
 from raftsched.state.scheduler.limits import tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
-from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.shares import ledgers
 from raftsched.state.scheduler.shares.ledgers import Resource
 from raftsched.state.scheduler.shares.rule import WHOLE
@@ -24,7 +24,7 @@ from raftsched.state.scheduler.tenant_queues import TenantQueues
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
 
-# Each pass takes or reserves something, and nearly all leases need only one or two. This bounds the work of the others.
+# Each pass takes, reserves or gives up something, and most leases need one or two. This bounds the work of the others.
 _MOST_PASSES = 32
 
 
@@ -32,12 +32,14 @@ class Selector:
     """Fills `selection` in *passes*. A further pass gives out the slots whose winners limits or keys have stopped."""
 
     def __init__(
-        self, source: Source, selection: Selection, queues: Sequence[int], handlers: HandlerSet, session: int
+        self, source: Source, selection: Selection, queues: Sequence[int], handlers: HandlerSet, taker: Taker
     ) -> None:
         self._source, self._accounts = source, source.accounts
         self._selection, self._allowance = selection, selection.allowance
-        self._queues, self._handlers, self._session = queues, handlers, session
-        self._pool = source.accounts.pools.of_lease(session, handlers)
+        self._queues, self._handlers, self._session = queues, handlers, taker.session
+        # How many more executions the lease may take, and how many of those, the last ones, would be prefetched.
+        self._left, self._prefetch = 0, taker.prefetch
+        self._pool = source.accounts.pools.of_lease(taker.session, handlers)
         self._reservations = None
         if source.accounts.pools.are_several and not source.suspicion:
             self._reservations = Reservations(source, self._allowance, queues, handlers, self._pool)
@@ -45,17 +47,18 @@ class Selector:
         self._held: list[tuple[Ints, Ints]] = []
 
     def take(self, limit: int) -> None:
-        left, selection = limit, self._selection
+        self._left, selection = limit, self._selection
         served: list[tuple[Division, Ints]] = []
         for _ in range(_MOST_PASSES):
-            if not left or not (windows := self._windows()):
+            if not self._left or not (windows := self._windows()):
                 break
             for division, counts in served:
                 self._held.append((division.held_paths(counts), counts[counts > 0]))
                 self._accounts.hold(*self._held[-1])
-            served = self._pass(windows, left, limit)
+            before = selection.size
+            served = self._pass(windows, self._left, limit)
             selection.charged += [division.charge(counts, self._allowance.now_ms) for division, counts in served]
-            left = limit - sum(map(len, selection.parts.values())) // ENTRY_BYTES
+            self._left -= selection.size - before
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
         if self._reservations and self._reservations.slots:
@@ -76,7 +79,7 @@ class Selector:
                     found[-1].extend_to(1)
         return [window for window in found if window.tenants]
 
-    def _place(self, ready: TenantQueues, rank: int) -> tuple[tuple[int, int, int], bytes]:
+    def _place(self, ready: TenantQueues, rank: int) -> tuple[Scope, bytes]:
         """Returns the scope and the worker group of a window's cursors."""
         worker_group = self._handlers.digest if ready.foreign_groups(self._handlers) else SHARED
         return (self._source.suspicion, ready.queue, rank), worker_group
@@ -93,22 +96,45 @@ class Selector:
             granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, granted, arrays.ints([wanted]))
         elif self._accounts.table and not (self._source.suspicion or self._selection.charged):
             self._accounts.close_if_quiet(self._ledger().item(), allowance.now_ms)
-        for window, count in zip(windows, granted.tolist(), strict=True):
-            # A priority without a slot can still get one from a limit that it waits for.
-            if count or allowance.limited or allowance.has_default:
-                window.extend_to(count + candidates.SPARE_TENANTS)
-            if count and (moved := window.cursors()):
-                self._selection.cursors[self._place(window.ready, window.rank)] = moved
+        cursors = self._extend(windows, granted)
         found = Candidates(windows, allowance)
         if allowance.circuits:
             breaker_probes.rotate_ages(found.lanes, allowance)
         limits = LimitedLanes(found.lanes, allowance, self._accounts, self._reservations)
         won = np.minimum(limits.supply, wanted)
         if slots:
-            won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted)
+            unseen = arrays.ints([window.unseen for window in windows]) if cursors else None
+            won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted, unseen)
+            if self._prefetch and (useful := self._without_long_prefetch(slots, won, limits.supply)) < wanted:
+                self._left, self._prefetch = useful, self._prefetch - (wanted - useful)
+                return []
+        self._selection.cursors |= cursors
         counts, served = self._pop(found, limits.fit(won), limits)
         served += limits.divisions(counts)
         return [*served, (slots, counts)] if slots else served
+
+    def _extend(self, windows: list[Window], granted: Ints) -> dict[tuple[Scope, bytes], dict[int, int]]:
+        """Gives the windows their full size, and returns the cursors that move."""
+        allowance, cursors = self._allowance, {}
+        for window, count in zip(windows, granted.tolist(), strict=True):
+            # A priority without a slot can still get one from a limit that it waits for.
+            if count or allowance.limited or allowance.has_default:
+                window.extend_to(count + candidates.SPARE_TENANTS)
+            if count and (moved := window.cursors()):
+                cursors[self._place(window.ready, window.rank)] = moved
+            if count and allowance.weights and not window.is_complete:
+                window.include(allowance.heaviest_tenants())
+        return cursors
+
+    def _without_long_prefetch(self, slots: Division, won: Ints, supply: Ints) -> int:
+        """Returns how many executions to take, so that long ones do not fill a prefetch that quick ones leave.
+
+        They would wait in the worker, and take each slot that a quick execution frees, whatever their share.
+        """
+        is_quick = ~slots.long_lanes()
+        if is_quick.all() or np.count_nonzero(is_quick & (won < supply)):
+            return self._left
+        return max(self._left - self._prefetch, int(won[is_quick].sum()))
 
     def _is_lone_lane(self, windows: list[Window]) -> bool:
         """Whether there is only one lane to choose from, and no account that its executions would have to advance."""

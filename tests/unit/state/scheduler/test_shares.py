@@ -51,6 +51,23 @@ def test_prefetch_gives_jobs_of_unknown_length_no_more_than_their_slots(node: No
     assert Worker(node, 8, prefetch=50).run(5_000) == {"long": 4, "short": 4}
 
 
+@pytest.mark.parametrize("settings", [{"handler": "limited"}, {"concurrency_key": "k", "concurrency_limit": 2}])
+def test_long_jobs_do_not_fill_the_prefetch_that_limited_ones_leave(node: Node, settings: dict[str, Any]) -> None:
+    put(node, LIMIT_SCOPE_HANDLER, "limited", concurrency=2)
+    add_backlog(node, "long", 100, 3_000)
+    add_backlog(node, "short", 200, 200, priority=9, **settings)
+    (worker := Worker(node, 4, prefetch=4)).run(9_000)
+    assert worker.run(6_000) == {"long": 2, "short": 2}
+
+
+def test_a_weight_holds_among_more_tenants_than_a_lease_compares(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", 4)
+    put_weight(node, "heavy", 20)
+    add_backlog(node, "heavy", 100, 1_000, tenant="heavy")
+    add_backlog(node, "others", 300, 1_000, tenants=[f"t{number}" for number in range(60)])
+    assert Worker(node, 2).run(80_000)["heavy"] == pytest.approx(0.5, abs=0.1)
+
+
 def test_with_equal_run_times_the_lower_priorities_share_a_tenth(node: Node) -> None:
     for priority in (0, 2, 9):
         add_backlog(node, str(priority), 60, 1_000, priority=priority)

@@ -58,8 +58,11 @@ class Worker:
                 self._reported.add(one)
                 started.blocks.add(token=one.token, executions=pack_ids([one.execution]))
         node.batch(*[command for command in (ack, started) if command.blocks])
-        if (credit := self._slots + self._prefetch * bool(ack.blocks) - len(self.running) - len(self._waiting)) > 0:
-            leased = node.lease(self.session, credit, *self._queues)
+        free = self._slots - len(self.running) - len(self._waiting)
+        if (credit := free + self._prefetch * bool(ack.blocks)) <= 0:
+            return
+        share = command_pb2.LeaseShare(session=self.session, limit=credit, prefetch=credit - max(0, free))
+        for leased in node.lease_many([share], *self._queues).values():
             for execution, payload in zip(leased.executions, leased.payloads, strict=True):
                 name, run_ms = payload.decode().split()
                 self._waiting.append(Work(leased.token, execution, name, int(run_ms)))

@@ -13,7 +13,7 @@ from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK, Runs
 from raftsched.state.scheduler.limits import Allowance, key_slot, queue_slot
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
-from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.tenant_queues import TenantQueues
 from raftsched.store.arrays import Records
@@ -58,7 +58,7 @@ class RoundRobinReadyQueue(ReadyQueue):
         self._key_throttles.wait(ready.queue, slot, refill_ms)
         return True
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, _session: int, /) -> Selection:
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, _taker: Taker, /) -> Selection:
         """Chooses up to `limit` executions that these handlers can run, from the queues in the given order."""
         self.flush()
         selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))

@@ -21,7 +21,7 @@ from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
-from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
@@ -64,11 +64,11 @@ class MigratingReadyQueue(RoundRobinReadyQueue):
         """Moves up to `limit` executions."""
         self._adopt(self.earlier.take_first_stored(limit))
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, session: int) -> Selection:
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, taker: Taker) -> Selection:
         if self.earlier.has_any:
             chosen = self.earlier.select(queues, limit, self._stats.limits, self._stats.clock.now_ms, handlers)
             self._adopt(self.earlier.take_with_times(chosen))
-        while (selection := super().select(queues, limit, handlers, session)).parts and self.earlier.has_any:
+        while (selection := super().select(queues, limit, handlers, taker)).parts and self.earlier.has_any:
             batch = self._read(selection.ids_by_turn())
             if not (overtaken := self._overtaken_lanes(batch)):
                 break

@@ -18,6 +18,8 @@ class Members(NamedTuple):
     # The position of the parent. It ascends from 0, without gaps.
     parent: Ints
     weight: Ints
+    # A bound on the share, in parts of a slot. It stands in for siblings that are not among the members.
+    most_share: Ints
     # The most executions that the member can take.
     supply: Ints
     # Its leased executions, and those among them that are known to have a slot.
@@ -69,7 +71,7 @@ def _shares(members: Members, starts: Ints, wanted: Ints, slots_per_lease: int) 
     is_content = demand * np.add.reduceat(weight, starts)[parent] < total[parent] * weight
     rest = total - np.add.reduceat(demand * is_content, starts)
     rest_weight = np.maximum(np.add.reduceat(weight * ~is_content, starts), 1)
-    found: Ints = np.maximum(rest[parent] * weight // rest_weight[parent], 1)
+    found: Ints = np.maximum(np.minimum(rest[parent] * weight // rest_weight[parent], members.most_share), 1)
     return found
 
 

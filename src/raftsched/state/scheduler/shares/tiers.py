@@ -8,15 +8,16 @@ from raftsched.state.scheduler.shares import ledgers, rule
 from raftsched.state.scheduler.shares.accounts import PER_MS, Accounts
 from raftsched.state.scheduler.shares.rule import WHOLE, Members
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.queues.account_rows import CHARGED_MS, CLOCK, COST, LEDGER, PEAK, SAMPLES, USED, WEIGHT
 
 # The highest priority weighs this many times as much as all lower ones together.
 HIGHEST_WEIGHT = 9
-# The COST of a handler that has not finished any execution.
+# The COST of a handler that has not finished any execution. A prefetch lasts for less than this.
 _GUESS = 1_000 * PER_MS
 # A member is ahead of its parent's CLOCK by at most this many of its longest executions for each slot; see `advance`.
 _MOST_AHEAD = 2
+_ANY_SHARE = 1 << 62
 
 
 class Lanes(NamedTuple):
@@ -52,6 +53,7 @@ class _Tier:
         self.lead = np.maximum(self.rows[:, USED] - clocks[parent], 0) * (self.rows[:, WEIGHT] != 0)
         self.cost = _cost_or(self.rows, _GUESS)
         self.weight = np.ones(len(ids), np.int64)
+        self.most_share = np.full(len(ids), _ANY_SHARE)
         # What the member may use before its siblings are due.
         self.head_start: Ints | int = 0
 
@@ -60,7 +62,7 @@ class _Tier:
         if len(self.parent) == len(wanted):
             return np.minimum(supply, wanted)
         used, step = self.lead - self.head_start, self.cost // self.weight
-        columns = self.weight, supply, self.held, self.running, used - used.min(), step
+        columns = self.weight, self.most_share, supply, self.held, self.running, used - used.min(), step
         members = Members(self.parent, *columns, may_be_long=(self.cost >= _GUESS) & (self.rows[:, SAMPLES] == 0))
         if ties is None:
             return rule.divide(members, wanted, slots_per_lease)
@@ -129,8 +131,13 @@ class Division:
             counts = np.where(runs_out[parent], highest + tenths, counts)
         return counts
 
-    def among_lanes(self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints) -> Ints:
-        """Divides what each priority was `granted`. `priority` has its position for each lane."""
+    def among_lanes(
+        self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints, unseen: Ints | None = None
+    ) -> Ints:
+        """Divides what each priority was `granted`. `priority` has its position for each lane.
+
+        `unseen` has the number of each priority's tenants that compete too, although their lanes are not given.
+        """
         accounts, above = self._accounts, self._priorities
         firsts, parent = runs_of(priority << 32 | lanes.tenant)
         starts, of_tenant = runs_of(priority[firsts])
@@ -146,6 +153,10 @@ class Division:
         if len(unknown := (tier.rows[:, COST] == 0).nonzero()[0]):
             tier.cost[unknown] = _cost_or(accounts.table.get(self._handler_keys[unknown]), _GUESS)
         tenants.weight = lanes.weight[firsts]
+        if unseen is not None:
+            weights = (np.add.reduceat(tenants.weight, starts) + unseen[present])[of_tenant]
+            most = WHOLE * (above.held + granted)[priority[firsts]] * tenants.weight // weights
+            tenants.most_share = np.where(unseen[priority[firsts]], most, tenants.most_share)
         tenants.cost = _cost_or(tenants.rows, np.minimum.reduceat(tier.cost, firsts))
         # Of two equal tenants, the one with the older execution wins. But a handler without any slot goes first, or a
         # schedule would wait for the whole of a batch that has a tenant for each job.
@@ -162,6 +173,12 @@ class Division:
         charged_ms = self._accounts.table.get(self._handler_keys)[:, CHARGED_MS]
         turns = arrays.distinct(charged_ms).searchsorted(charged_ms)
         return np.where(self._accounts.held(self._handler_keys)[0] > 0, len(turns), turns)
+
+    def long_lanes(self) -> Mask:
+        """Returns the lanes whose executions take longer than a prefetch lasts, or have run for long without an end."""
+        cost, (_, running) = self._lanes.cost, self._accounts.held(self._handler_keys)
+        found: Mask = cost + (running > 0) > _GUESS
+        return found
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
         """Makes both divisions. `ledger` ascends, and has a position for each lane."""
