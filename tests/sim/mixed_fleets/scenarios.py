@@ -21,8 +21,8 @@ START_S = 1.0
 IDLE_FRACTION = 0.05
 # A share may be off by this fraction of itself, plus this fraction of all slots.
 SHARE_ERROR, FLEET_ERROR = 0.2, 0.03
-# An open circuit breaker probes at least this often.
-PROBE_S = 15
+# A circuit breaker opens after this many failures in a row, and then probes at least this often.
+TRIP_FAILURES, PROBE_S = 10, 15
 KEY_PER_JOB = "job {}"
 
 
@@ -168,12 +168,15 @@ def outage(fleet: Fleet) -> str:
     fleet.send(workload, count)
     fleet.wait(3 * workload.run_s)
     fleet.is_service_down = True
-    fleet.wait(down_s := 30 if scope else 6 * workload.run_s)
+    # Jobs that began before the outage still succeed, and each such success restarts the count of failures in a row.
+    fleet.wait(2 * workload.run_s)
+    onset, fleet.refused = fleet.refused, 0
+    _require(onset <= TRIP_FAILURES * (fleet.slots + 2), f"flooded service: {onset} calls as the outage began")
+    fleet.wait(down_s := 30 if scope else 4 * workload.run_s)
     fleet.is_service_down = False
     calls_per_s = 1 if scope else fleet.slots / workload.run_s
-    # The outage shows only after some failures, and by then each slot has made further calls.
-    most = round(20 + 3 * fleet.slots + (1 + SHARE_ERROR) * calls_per_s * down_s)
-    calls = f"{fleet.refused} calls in {down_s} s, of at most {most}, with {f'a {scope}' if scope else 'no'} breaker"
+    most = round((1 + SHARE_ERROR) * calls_per_s * down_s)
+    calls = f"{onset} calls, then {fleet.refused} of at most {most}, with {f'a {scope}' if scope else 'no'} breaker"
     _require(fleet.refused <= most, f"flooded service: {calls}")
     begun = len(fleet.runs)
     _require(fleet.wait(PROBE_S + START_S, lambda: len(fleet.runs) > begun), "long wait: no job ran after the outage")
