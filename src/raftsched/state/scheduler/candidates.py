@@ -5,9 +5,10 @@ them, and the next lease continues with the following tenants. A window is large
 tenants. Those with the highest weights are in every window, because they are due more often than once in a cycle.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
-from itertools import chain
+from itertools import chain, compress
 from operator import itemgetter
 
 import numpy as np
@@ -58,10 +59,11 @@ class Window:
         self._start = self._position = cursors[LAST] if self._left else -1
         # Whether the window has every tenant that can give an execution.
         self.is_complete = False
-        self._is_new = True
+        # How often the search has gone from the last tenant back to the first.
+        self._wraps = 0
         # The tenants, and the lanes of each that can give an execution.
         self.tenants: list[TenantQueue] = []
-        self.lanes: list[Mapping[int, Entries]] = []
+        self.lanes: list[dict[int, Entries]] = []
 
     @property
     def supply(self) -> int:
@@ -74,8 +76,7 @@ class Window:
         return 0 if self.is_complete else len(self.ready.tenants) - len(self.tenants)
 
     def extend_to(self, size: int) -> None:
-        ready, allowance, start, misses = self.ready, self._allowance, self._start, 0
-        has_limits = allowance.has_default or allowance.limited
+        ready, misses = self.ready, 0
         while len(self.tenants) < size and not self.is_complete:
             # Any number of tenants may have only barred lanes. After a miss for each unbarred lane group, it is cheaper
             # to look up the next tenant of each.
@@ -83,25 +84,27 @@ class Window:
                 found, misses = self._next_unbarred(), 0
             else:
                 found = ready.open_tenants.following(self._position, 1 if self._barred else size - len(self.tenants))
+            if found and found[0] <= self._position:
+                self._wraps += 1
+            if self._wraps:
+                del found[bisect_right(found, self._start) if self._wraps == 1 else 0 :]
             self.is_complete = not found
-            for tenant in found:
-                if not self._is_new and (tenant <= start, tenant) <= (self._position <= start, self._position):
-                    self.is_complete = True
-                    break
-                self._position, self._is_new, queue = tenant, False, ready.tenants[tenant]
-                if own := self._open_lanes(queue) if has_limits or self._barred else queue.lanes:
-                    self.tenants.append(queue)
-                    self.lanes.append(own)
-                else:
-                    misses += 1
+            self._position = found[-1] if found else self._position
+            misses += len(found) - self._add([*map(ready.tenants.__getitem__, found)])
+
+    def _add(self, queues: list[TenantQueue]) -> int:
+        """Adds those of the tenants that can give an execution, and returns their number."""
+        may_be_blocked = self._allowance.has_default or self._allowance.limited or self._barred
+        lanes = [*map(self._open_lanes, queues)] if may_be_blocked else [queue.lanes for queue in queues]
+        self.tenants += (added := [*compress(queues, lanes)])
+        self.lanes += filter(None, lanes)
+        return len(added)
 
     def include(self, tenants: list[int]) -> None:
         """Adds these tenants, as far as they have executions. Call it after `extend_to`, or instead."""
         present = {queue.tenant for queue in self.tenants}
-        for queue in filter(None, [self.ready.tenants.get(tenant) for tenant in tenants if tenant not in present]):
-            if not queue.is_throttled and (own := self._open_lanes(queue)):
-                self.tenants.append(queue)
-                self.lanes.append(own)
+        found = [self.ready.tenants.get(tenant) for tenant in tenants if tenant not in present]
+        self._add([queue for queue in found if queue and not queue.is_throttled])
 
     def cursors(self) -> dict[int, int]:
         """Returns where the next window begins: after the tenant LAST, unless USED is 0.
@@ -109,7 +112,7 @@ class Window:
         New tenants have the highest ids, and could keep the windows from ever returning to the first. USED therefore
         counts down, from twice the number of tenants at the start of the cycle.
         """
-        is_new_cycle = not self._left or self._position < self._start
+        is_new_cycle = not self._left or self._wraps
         left = (2 * len(self.ready.tenants) if is_new_cycle else self._left) - len(self.tenants)
         return {} if self.is_complete else {LAST: self._position, USED: max(left, 0)}
 
@@ -133,7 +136,7 @@ class Window:
         found = (self.ready.next_tenant_with(lane >> KEY_BITS, self._position) for lane in self._unbarred)
         return sorted([one for one in found if one is not None], key=partial(order_after, self._position))[:1]
 
-    def _open_lanes(self, queue: TenantQueue) -> Mapping[int, Entries]:
+    def _open_lanes(self, queue: TenantQueue) -> dict[int, Entries]:
         allowance, slot = self._allowance, tenant_slot(queue.tenant)
         if (allowance.has_default or slot in allowance.limited) and not allowance.left(slot):
             self.throttle_tenant(queue)
@@ -157,7 +160,7 @@ class Candidates:
         self.tenants = [*chain(*[window.tenants for window in windows])]
         own = [*chain(*[window.lanes for window in windows])]
         self.lane_ids = [*chain(*own)]
-        entries = [*chain(*[lanes.values() for lanes in own])]
+        entries = [*chain(*map(dict.values, own))]
         # For each lane: the position of its tenant in `tenants`, and of its window in `windows`.
         self.tenant_at = arrays.id_range(0, len(own)).repeat([*map(len, own)])
         self.window_at = arrays.id_range(0, len(windows)).repeat([len(one.tenants) for one in windows])[self.tenant_at]

@@ -1,5 +1,6 @@
 """The ready queue: holds the PENDING executions, and is the commands' entry point to the scheduler."""
 
+import struct
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -39,6 +40,8 @@ from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK
 from raftsched.store.writer import Writer
+
+_TWO_IDS = struct.Struct(">QQ")
 
 
 class ReadyQueue:
@@ -182,12 +185,14 @@ class ReadyQueue:
         self._enter_lanes(keyless, blocks)
 
     def _enter_lanes(self, records: Records, blocks: Ints | int) -> None:
+        limits = self._stats.limits
         for runs in lanes.divide(records, blocks) if len(records) else ():
             priorities = self._queues.setdefault(runs.queue, {})
             if (ready := priorities.get(runs.rank)) is None:
                 ready = priorities[runs.rank] = self._new_priority(runs.queue)
             ready.add(runs)
-            self._throttle_empty(ready, runs)
+            if limits.tenant_buckets.empty or limits.key_buckets.empty:
+                self._throttle_empty(ready, runs)
 
     def _leave_lanes(self, records: Records) -> Iterator[tuple[int, int, bytes]]:
         """Yields (queue, rank, entries) while it removes the records' executions from their lanes."""
@@ -242,6 +247,8 @@ class ReadyQueue:
             concurrency_limit,
             rate_of(rate) if rate else None,
             lanes.is_large(group),
+            handler_id=handler,
+            packed_ids=_TWO_IDS.pack(handler, namespace),
         )
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:

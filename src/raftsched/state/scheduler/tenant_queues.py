@@ -17,7 +17,6 @@ from raftsched.state.scheduler.acyclic import untrack
 from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Runs
 from raftsched.state.scheduler.ring import Ring
-from raftsched.store.id_columns import pack_ids
 
 _CACHED_WORKER_GROUPS = 1_000
 # Few leases need `LaneGroup.tenants`, so that index is built on first use. Beyond this many tenants that would take too
@@ -51,12 +50,8 @@ class LaneGroup:
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
     # The id of the handler, and that with the id of the namespace as a packed column.
-    handler_id: int = field(init=False)
-    packed_ids: bytes = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.handler_id, namespace, _, _ = lanes.unpack_group(self.keyless_lane >> KEY_BITS)
-        self.packed_ids = pack_ids([self.handler_id, namespace])
+    handler_id: int = 0
+    packed_ids: bytes = b""
 
 
 class TenantQueue:

@@ -73,5 +73,6 @@ def test_every_reason_is_in_the_client_the_manual_and_a_test() -> None:
     reasons = {value.name.removeprefix("EXPLAIN_REASON_") for value in explain_pb2.ExplainReason.DESCRIPTOR.values}
     assert reasons == set(ExplainReason)
     here = Path(__file__).parent
-    for paths in (here.glob("test_*.py"), [here.parents[3] / "docs" / "why.md"]):
+    tests = [*here.glob("test_*.py"), here.parent / "health" / "test_workers.py"]
+    for paths in (tests, [here.parents[3] / "docs" / "why.md"]):
         assert reasons - set(re.findall(r"\w+", "".join(path.read_text() for path in paths))) <= {"UNSPECIFIED"}
