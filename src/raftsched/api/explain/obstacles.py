@@ -59,13 +59,18 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
 
 
 def _behind_in_key(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
-    """Explains an execution without obstacles whose free concurrency key is kept for an older one that has some."""
+    """Explains an execution without obstacles whose free concurrency key is kept for an older one."""
     first = ctx.machine.first_of_key(profile.message.priority, profile.concurrency_key)
     if not first or (record := get_execution(ctx.view, first)) is None:
         return []
     key = profile.message.concurrency_key
     behind = f"{subject} for the concurrency key {key} behind execution {first}, which waits"
-    return obstacles(ctx, ctx.profile(record.row.profile), behind, record.row.payload_bytes)
+    older = ctx.profile(record.row.profile)
+    if found := obstacles(ctx, older, behind, record.row.payload_bytes):
+        return found
+    needs_other_workers = (older.queue, older.handler) != (profile.queue, profile.handler)
+    places = ctx.machine.queues.limits.key_capacity(profile.concurrency_key, profile.message.concurrency_limit)
+    return [_explain_ordinary_wait(ctx, older, behind)] if needs_other_workers and places == 1 else []
 
 
 def obstacles(ctx: ExplainContext, profile: Profile, subject: str, payload_bytes: int = 0) -> list[Explanation]:
