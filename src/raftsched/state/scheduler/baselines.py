@@ -1,7 +1,8 @@
 """Measures each handler's *baseline*: the rate of its successes during the time in which it had work.
 
 Idle time is left out. A handler that runs once a minute for 100 ms has a baseline of 10 a second, so a pace never
-delays work that arrives as it did before.
+delays work that arrives as it did before. Such a trickle shows only what one slot can do, so the baseline rises if a
+batch occupies many more slots when the failures begin.
 """
 
 import numpy as np
@@ -18,6 +19,11 @@ _WINDOW_MS, _WINDOW_RUNS = 10_000, 4
 # With fewer successes, a handler's rate is also estimated: each of its slots is assumed to finish a job a second, or
 # as many as the latest success suggests if that is less.
 _MEASURED_SUCCESSES = 10
+# A baseline is at least this part of the occupied slots' rate at the mean run time, which counts as at least a
+# second. The margin leaves the measured rate in force for a handler that had these slots before.
+_LEAST_PERCENT = 50
+# The mean run time covers about this many reports.
+_MEAN_REPORTS = 32
 # This many successes under a pace raise the baseline by one a second.
 _SUCCESSES_PER_STEP = 20
 
@@ -26,7 +32,8 @@ def rate_of(baseline: Baseline) -> int:
     """Returns the executions per 1,000 s."""
     measured = baseline.work * 1000 // max(1, baseline.busy_ms)
     if baseline.successes >= _MEASURED_SUCCESSES:
-        return measured
+        of_slots = baseline.most_leased * 1_000_000 // max(1000, baseline.mean_run_ms)
+        return max(measured, of_slots * _LEAST_PERCENT // 100)
     return max(measured, baseline.most_leased * 1_000_000 // max(1000, baseline.run_ms))
 
 
@@ -34,10 +41,15 @@ def successes_in(baseline: Baseline, period_ms: int) -> int:
     return baseline.work * period_ms // max(period_ms, baseline.busy_ms) // 1000
 
 
-def at_failure(circuits: Circuits, slot: int, leased: int) -> Baseline:
+def at_failure(circuits: Circuits, handler: int, leased: int) -> Baseline:
     """Returns the baseline of a handler that has failed while `leased` of its executions were leased."""
-    baseline = circuits.baselines.get(slot) or Baseline()
-    if baseline.successes < _MEASURED_SUCCESSES and leased > baseline.most_leased:
+    baseline = circuits.baselines.get(slot := handler_slot(handler)) or Baseline()
+    is_measured = baseline.successes >= _MEASURED_SUCCESSES
+    if is_measured and (slot in circuits.tripped or handler in circuits.tripped_pairs):
+        # Slow failures would otherwise raise their own pace.
+        return baseline
+    is_onset = is_measured and slot not in circuits.by_slot
+    if is_onset or leased > baseline.most_leased:
         baseline.most_leased = leased
         circuits.put_baseline(slot, baseline)
     return baseline
@@ -65,6 +77,8 @@ def _add(circuits: Circuits, handler: int, count: int, leased_ms: int, session: 
         work, busy_ms = work * window_ms // busy_ms, window_ms
     baseline.work, baseline.busy_ms, baseline.successes = work, busy_ms, baseline.successes + count
     baseline.at_ms, baseline.session, baseline.run_ms = now_ms, session, run_ms
+    reports = min(baseline.successes - count + 1, _MEAN_REPORTS)
+    baseline.mean_run_ms += (run_ms - baseline.mean_run_ms) // reports
     circuits.put_baseline(slot, baseline)
 
 

@@ -32,7 +32,9 @@ class Baseline:
     at_ms: int = 0
     session: int = 0
     run_ms: int = 0
-    # The most executions that were leased at a failure. It is updated only until the handler has a measured rate.
+    # A moving average of `run_ms`.
+    mean_run_ms: int = 0
+    # The most executions that were leased at a failure. With a measured rate, only the latest onset of failures counts.
     most_leased: int = 0
 
     def pack(self) -> bytes:

@@ -193,8 +193,8 @@ class _FailureCounter:
         That happens because failures are reported in batches, and often sooner than the successes that began with them.
         """
         if handler not in self._handlers:
-            leased = self._limits.leased(slot := handler_slot(handler))
-            baseline = baselines.at_failure(self._circuits, slot, leased + self._ended_by_handler[handler])
+            leased = self._limits.leased(handler_slot(handler))
+            baseline = baselines.at_failure(self._circuits, handler, leased + self._ended_by_handler[handler])
             self._handlers[handler] = baseline, max(leased // 2, baselines.successes_in(baseline, _REPORT_MS // 4))
         return self._handlers[handler]
 

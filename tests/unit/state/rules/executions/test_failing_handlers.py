@@ -112,6 +112,16 @@ def test_a_handler_that_never_succeeded_starts_once_a_second_in_each_slot(node: 
     assert fleet.run(3, down) == 3 * PER_S
 
 
+def test_a_batch_after_a_trickle_is_not_paced_like_a_single_slot(node: Node) -> None:
+    fleet = Fleet(node, 1)
+    for _ in range(12):
+        fleet.run(2, up, 500)
+        node.create()
+    node.create(200)
+    fleet.run(1, down)
+    assert fleet.run(4, down) == 4 * PER_S // 2
+
+
 def test_a_steady_share_of_failures_costs_no_throughput(node: Node) -> None:
     put_breaker(node)
     fleet = Fleet(node)
