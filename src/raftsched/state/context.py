@@ -198,6 +198,8 @@ class ApplyContext:
         self._load_ready()
 
     def _load_ready(self) -> None:
+        if not self._uses_round_robin:
+            self.accounts.start()
         for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
             self.ready_for(suspicion).restore(records, blocks)
             self.writer.allow_preemption()

@@ -40,8 +40,9 @@ class KeyQueues:
     Invariant: between commands, what is admitted follows from the stored state alone, as it does after a restart.
     """
 
-    def __init__(self, handler_name: Callable[[int], str]) -> None:
+    def __init__(self, handler_name: Callable[[int], str], allow_preemption: Callable[[], None]) -> None:
         self._handler_name = handler_name
+        self._allow_preemption = allow_preemption
         # By rank and key: the packed waiters in order of id. No dict and no key queue is empty.
         self._waiters: dict[int, dict[int, lanes.Entries]] = {}
         # By rank and key: the number of admitted waiters, unless all are admitted.
@@ -109,6 +110,7 @@ class KeyQueues:
         for rank, changed in self._changed.items():
             queues, admitted = self._waiters[rank], self._admitted[rank]
             for key, earlier in changed.items():
+                self._allow_preemption()
                 before.append(earlier)
                 admitted.pop(key, None)
                 if (size := len(waiters := queues[key]) // WAITER_BYTES) >= lanes.FULL:

@@ -77,7 +77,7 @@ class ReadyQueue:
         # and only decide when the lease planner proposes.
         self._default_throttles, self._key_throttles = Throttles(), Throttles()
         self._all_throttles = self._throttles, self._default_throttles, self._key_throttles
-        self.key_queues = KeyQueues(catalog.handler_name)
+        self.key_queues = KeyQueues(catalog.handler_name, writer.allow_preemption)
         # The lanes with at least `lanes.FULL` executions.
         self._full: set[tuple[TenantQueue, int]] = set()
         # The number of ready executions by queue name, which may be 0. Other threads must copy it before iterating it.

@@ -172,7 +172,9 @@ def test_a_running_execution_deep_in_the_history_is_revoked(node: Node, monkeypa
         node.ack(leased.token, leased.executions)
     node.do(delete(job))
     reason = worker_pb2.CANCEL_REASON_REQUESTED
-    assert node.effects.leases_ended == [LeaseEnded(session, first.token, list(first.executions), reason)]
+    awaited = dict.fromkeys(first.executions, False)
+    assert node.effects.leases_ended == [LeaseEnded(session, first.token, list(first.executions), reason, awaited)]
+    node.release(first.token, first.executions)
     node.tick()
     assert left(node) == {}
     assert node.ack(first.token, first.executions) == list(first.executions)

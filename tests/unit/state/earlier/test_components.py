@@ -25,7 +25,8 @@ def test_the_plain_ready_queue_takes_over_once_the_backlog_has_moved(tmp_path: P
         for count in (MIGRATED_AT_ONCE, 1):
             node.create(count)
             node.fire(count)
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+        for level in range(levels.LEVEL_3, levels.HIGHEST):
+            node.do(command_pb2.SetLevel(level=level + 1))
         assert earlier_components(node) == {"executions", "ready"}
         node.do(command_pb2.Tick(limit=10))
         assert earlier_components(node) == {"executions"}

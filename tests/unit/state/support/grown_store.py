@@ -210,6 +210,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "put_grant": _grant("new"),
         "revoke_grant": {"namespace": ""},
         "open_session": {"namespace": ""},
+        "set_slots": {"sessions": [{"session": session, "slots": 3}]},
         "report_schedules": {"session_namespace": "", "report": {"schedules": [{"name": _NAME}]}},
         "ack": {"started_ms": times, "ended_ms": times},
         "fail": {"blocks": []},

@@ -71,7 +71,7 @@ def check(machine: Machine, *, deletes: bool) -> dict[str, int]:
     ending.pass_retention()
     ending.delete_resources()
     ending.pass_retention()
-    return dict(_sizes(ending) - _sizes_when_new())
+    return dict(_sizes(ending) - _sizes_when_new(machine.level))
 
 
 @cache
@@ -211,8 +211,8 @@ class _Ending(Node):
 
 
 @cache
-def _sizes_when_new() -> Counter[str]:
-    with tempfile.TemporaryDirectory() as directory, closing(Node(Path(directory)).machine) as machine:
+def _sizes_when_new(level: int) -> Counter[str]:
+    with tempfile.TemporaryDirectory() as directory, closing(Node(Path(directory), level=level).machine) as machine:
         ending = _Ending(machine)
         ending.pass_retention()
         return _sizes(ending)

@@ -10,7 +10,7 @@ An account has these columns (store/queues/account_rows.py). Times are in units 
 * PEAK: the longest recent slot time of one execution.
 * WEIGHT, CHARGED_MS: the weight and the time of the latest charge. LEDGER: the key of the root.
 
-Only a lease that has to choose opens accounts. A cluster without a backlog therefore has none, and pays nothing here.
+Only a lease that has to choose opens accounts. A cluster without a backlog has none, and only counts what is held.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -43,6 +43,8 @@ _MOST_SAMPLES = 3
 MAX_ACCOUNTS = 65_536
 # Contention is over once no lease has had to choose for this long, and one finds no backlog.
 QUIET_MS = 10_000
+# Unused keys of held executions are dropped when fewer than one in this many is in use.
+_SPARSE = 4
 
 
 class Accounts:
@@ -51,9 +53,12 @@ class Accounts:
     Only the core thread uses it. Invariants:
 
     * `table` and the store differ only in the keys of `_unwritten`.
-    * `_resources` has at least the resource of each account. Further ones change no decision.
-    * `_held` agrees with the stored leases and stopping handlers for the resources in `_counted`, and has no others. It
-      is never stored, but counted when it is first needed.
+    * `_held` agrees with the stored leases and stopping handlers for the resources in `_counted`, and has no others.
+    * After `start`, `_counted` has WORKER_POOL and the resource of each account, apart from RATE. Further ones change
+      no decision.
+
+    `_held` is not stored. All leases are counted again when a kind of limit is first contended, and when a session with
+    leases changes its pool.
     """
 
     def __init__(
@@ -70,22 +75,26 @@ class Accounts:
         positions = self.table.include(records[:, 0])
         self.table.rows[positions] = records[:, 1:]
         self._unwritten: list[Ints] = []
-        self._resources = self._resources_in_use()
         # By key: the number of leased executions, and how many of them are RUNNING.
         self._held = SortedTable(2)
         self._counted: set[Resource] = set()
+
+    def start(self) -> None:
+        """Begins to count what is held, once leases follow fair shares."""
+        for resource in {Resource.WORKER_POOL, *(self.table.rows[:, LEDGER] & RESOURCE_MASK).tolist()}:
+            self.prepare(Resource(resource))
 
     # --- for leases ---
 
     def prepare(self, resource: Resource) -> None:
         """Call it before reading or opening the resource's accounts, while leases and executions' states agree."""
+        missing = {resource} - self._counted - {Resource.RATE}
+        self._counted |= missing
         if self.pools.take_moved():
-            self._held, self._counted = SortedTable(2), set()
-        self._resources.add(resource)
-        if resource not in self._counted and resource != Resource.RATE:
-            self._counted.add(resource)
-            for leased in self._all_leased():
-                self.hold(self._paths(resource, leased), 1, _is_running(leased))
+            self._held, missing = SortedTable(2), self._counted
+        for leased in self._all_leased() if missing else ():
+            for one in missing:
+                self.hold(self._paths(one, leased), 1, _is_running(leased))
 
     def held(self, keys: Ints) -> Ints:
         """Returns two columns: the leased executions under each key, and the RUNNING ones."""
@@ -93,8 +102,6 @@ class Accounts:
 
     def hold(self, paths: Ints, leased: Ints | int, running: Ints | int = 0) -> None:
         """Adds to the results of `held`, for each column of `paths`."""
-        if len(self._held) > MAX_ACCOUNTS and 2 * np.count_nonzero(self._held.rows[:, 0]) < len(self._held):
-            self._held.remove(self._held.rows[:, 0] == 0)
         changes = np.empty((paths.shape[1], 2), np.int64)
         changes[:, 0], changes[:, 1] = leased, running
         by_key = _ByKey(paths)
@@ -147,7 +154,7 @@ class Accounts:
 
     def settle_stopped(self, handlers: Iterable[key_holders.StoppingHandler], now_ms: int) -> None:
         """Like `settle`, for stopping handlers that are about to be deleted."""
-        if self._resources and (stopped := _as_running(handlers)):
+        if self._counted and (stopped := _as_running(handlers)):
             self.settle(stopped, None, now_ms)
 
     def settle(self, ended: ExecutionBatch, run_ms: Ints | None, now_ms: int) -> None:
@@ -156,14 +163,27 @@ class Accounts:
         `run_ms` has the run times that their workers reported. Without a report, only RUNNING executions have used any
         time. An execution has held its slot for the whole lease, unless its worker prefetches.
         """
-        for resource in self._resources - {Resource.RATE}:
-            self.prepare(resource)
+        if not self._counted:
+            return
+        self.prepare(Resource.WORKER_POOL)
+        for resource in self._counted:
+            if not self.table:
+                self.hold(self._paths(resource, ended), -1, -_is_running(ended))
+                continue
             used_ms, is_running = now_ms - ended["leased_ms"], _is_running(ended)
             if run_ms is not None and resource == Resource.WORKER_POOL:
                 used_ms = np.where(self.pools.prefetches(ended["session"]), run_ms, used_ms)
             has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
             used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
             self._settle(_ByKey(self._paths(resource, ended)), is_running, has_run, used)
+        self._shrink_held()
+
+    def _shrink_held(self) -> None:
+        """Drops unused keys once they are most. An idle cluster also stops counting for limits."""
+        if _SPARSE * np.count_nonzero(self._held.rows[:, 0]) < len(self._held):
+            self._held.remove(self._held.rows[:, 0] == 0)
+        if not (self._held or self.table):
+            self._counted &= {Resource.WORKER_POOL}
 
     def _settle(self, by_key: "_ByKey", is_running: Ints, has_run: Ints, used: Ints) -> None:
         counts, samples, total = by_key.counts(), by_key.sums(has_run), by_key.sums(used)
@@ -201,14 +221,9 @@ class Accounts:
 
     # --- storing ---
 
-    def _resources_in_use(self) -> set[Resource]:
-        return set(map(Resource, arrays.distinct(self.table.rows[1:, LEDGER] & RESOURCE_MASK).tolist()))
-
     def _remove(self, is_unwanted: Mask) -> None:
         self._changed(self.table.remove(is_unwanted))
-        self._resources = self._resources_in_use()
-        if not self._counted <= self._resources:
-            self._held, self._counted = SortedTable(2), set()
+        self._shrink_held()
 
     def _changed(self, keys: Ints) -> None:
         self._unwritten.append(keys)
