@@ -21,7 +21,8 @@ from kombu import Producer
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
-from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_names, truncate
+from raftsched.client.messages.failure_reports import MAX_CLASSES, MAX_ERROR_BYTES, class_names, truncate
+from raftsched.model.retry import LAST_ATTEMPT_CLASS
 
 # A celery.worker.request.Request: one message of a task, in the worker's main process.
 Request = Any
@@ -238,6 +239,14 @@ def send_callbacks_once(app: Celery) -> None:
     kind.on_chord_part_return = on_chord_part_return
 
 
+def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
+    """Describes a task's final error. Unless that is a rejection, the worker or a service may be broken."""
+    outcome = failure(End.DEAD_LETTER, error, info)
+    if isinstance(error, Reject):
+        return outcome
+    return outcome._replace(classes=(*outcome.classes[: MAX_CLASSES - 1], LAST_ATTEMPT_CLASS))
+
+
 def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
     """Describes an error. `info` has its original class even if the pool had to replace the error to pickle it."""
     classes = class_names(error if info is None else info.type)
@@ -331,7 +340,7 @@ class Watch:
             return RETURNED if isinstance(error, Reject) else failure(End.RETRIED, error, info)
         if isinstance(error, (Retry, Ignore, *request.task.throws)):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
-        return failure(End.DEAD_LETTER, error, info)
+        return task_failure(error, info)
 
 
 def is_default_scheduler(scheduler: Any) -> bool:

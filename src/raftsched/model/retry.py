@@ -23,6 +23,8 @@ WAITING_CLASS = "raftsched.Waiting"
 CIRCUIT_OPEN_CLASS = "raftsched.CircuitOpen"
 # The class of a parent that returned, and has a failed child that none of its waits had reported.
 CHILD_FAILED_CLASS = "raftsched.ChildFailed"
+# A base class of an error that is permanent only because its job must not run twice. It may still show an outage.
+LAST_ATTEMPT_CLASS = "raftsched.LastAttempt"
 
 
 def is_retryable(error_classes: Iterable[str], non_retryable: Collection[str]) -> bool:

@@ -18,6 +18,7 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import (
+    failing_handlers,
     failures,
     healthy_runs,
     lease_blocks,
@@ -192,6 +193,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             continue
         _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
+        failing_handlers.on_heartbeat(context, renewal.session)
         outlier_detection.on_heartbeat(context, renewal.session)
         # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:

@@ -22,6 +22,8 @@ MAX_LEASABLE = 100_000
 IDLE_AFTER_MS = 300_000
 # Workers report the run times, so their sum can be anything.
 _MAX_RECENT = 1_000_000
+# Turns a handler's slot into one that only its lanes under a tripped circuit share.
+_FAILING = 1 << 64
 
 
 def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms: int) -> int:
@@ -53,7 +55,13 @@ def _capacities(lane: bytes, limits: Limits, now_ms: int) -> dict[int, int]:
         handler_slot(handler),
         pair_slot(tenant, handler),
     )
-    capacities = {slot: capacity for slot in slots if (capacity := limits.capacity(slot, now_ms)) is not None}
+    capacities = {
+        slot: capacity for slot in slots if (capacity := limits.configured_capacity(slot, now_ms)) is not None
+    }
+    if any(slot in limits.circuits.tripped for slot in slots):
+        # Probes and the recovery need the slots that the handler had when it began to fail.
+        baseline = limits.circuits.baselines.get(slot := handler_slot(handler))
+        capacities[_FAILING | slot] = max(1, (baseline.most_leased if baseline else 0) - limits.leased(slot))
     if concurrency_key:
         # A lane's key does not have the rate, so a rate counts only while its bucket is empty.
         is_empty = limits.key_buckets.lacks_token(slot := key_slot(concurrency_key), now_ms)

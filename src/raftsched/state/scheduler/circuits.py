@@ -61,7 +61,7 @@ class Circuits:
         # By the slot of a handler. A baseline is kept as long as the handler's name.
         self.baselines = {slot: Baseline(*circuit_rows.BASELINE.unpack(row)) for slot, row in self._rows(META_BASELINE)}
         for slot, row in self._rows(META_CIRCUIT):
-            self._keep(slot, Circuit(*circuit_rows.CIRCUIT.unpack(row)))
+            self._keep(slot, Circuit.unpack(row))
 
     def _rows(self, prefix: bytes) -> Iterator[tuple[int, bytes]]:
         cursor = self._writer.cursor(self._writer.tables.meta)

@@ -142,6 +142,9 @@ class KeyQueues:
         for (queue, handler, namespace), count in Counter(zip(*columns, strict=True)).items():
             add_count(self.blocked, (queue, self._handler_name(handler), namespace), sign * count)
 
+    def has_waiters(self, key: int) -> bool:
+        return any(queues.get(key) for queues in self._waiters.values())
+
     def contested(self, keys: Collection[int]) -> set[int]:
         """Returns those of the keys for which several priorities wait."""
         found: Counter[int] = Counter()

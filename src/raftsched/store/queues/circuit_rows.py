@@ -3,8 +3,9 @@
 import struct
 from dataclasses import dataclass, fields
 from operator import attrgetter
+from typing import NamedTuple
 
-# meta: META_CIRCUIT | slot i128 -> the fields of Circuit, i64 each
+# meta: META_CIRCUIT | slot i128 -> the fields of Circuit, i64 each; then those of each SetAside, u64 each
 META_CIRCUIT = b"circuit/"
 # meta: META_BASELINE | the handler's slot i128 -> the fields of Baseline, i64 each
 META_BASELINE = b"baseline/"
@@ -41,6 +42,14 @@ class Baseline:
         return BASELINE.pack(*_baseline_values(self))
 
 
+class SetAside(NamedTuple):
+    """A failed probe whose backoff was extended, so that others get its concurrency key."""
+
+    execution: int
+    token: int
+    usual_delay_ms: int
+
+
 @dataclass(slots=True)
 class Circuit:
     """The recent failures under one slot, and the token bucket that they may have imposed on it."""
@@ -74,14 +83,26 @@ class Circuit:
     is_confirmed: int = 0
     # How often in a row the breaker has closed without that.
     false_alarms: int = 0
+    # How long the slower of the recent failures took.
+    failing_ms: int = 0
+    # The probes that were set aside since the last success, oldest first.
+    set_aside: tuple[SetAside, ...] = ()
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "Circuit":
+        circuit = cls(*_CIRCUIT.unpack_from(value))
+        circuit.set_aside = tuple(map(SetAside._make, _SET_ASIDE.iter_unpack(value[_CIRCUIT.size :])))
+        return circuit
 
     @property
     def burst(self) -> int:
         return max(1, self.rate // 1000)
 
     def pack(self) -> bytes:
-        return CIRCUIT.pack(*_circuit_values(self))
+        return _CIRCUIT.pack(*_circuit_values(self)) + b"".join([_SET_ASIDE.pack(*one) for one in self.set_aside])
 
 
-BASELINE, CIRCUIT = (struct.Struct(f">{len(fields(row))}q") for row in (Baseline, Circuit))
-_baseline_values, _circuit_values = (attrgetter(*(one.name for one in fields(row))) for row in (Baseline, Circuit))
+_SET_ASIDE = struct.Struct(">3Q")
+_NUMBERS = [[one.name for one in fields(row) if one.type is int] for row in (Baseline, Circuit)]
+BASELINE, _CIRCUIT = (struct.Struct(f">{len(names)}q") for names in _NUMBERS)
+_baseline_values, _circuit_values = (attrgetter(*names) for names in _NUMBERS)

@@ -14,6 +14,7 @@ from raftsched.state.rules.executions import (
     completions,
     failing_handlers,
     failures,
+    keyed_probes,
     outlier_detection,
     run_times,
 )
@@ -23,6 +24,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_columns import picked
+from raftsched.store.queues.circuit_rows import SetAside
 
 # Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`.
 _NEVER, _TOO_LATE = -1, -2
@@ -54,6 +56,9 @@ def _fail_or_spare(
         execution, one = ended.ids.item(at), rows.ExecutionRow.unpack(execution_row := ended.row(at))
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
         delay_ms = max(1, failures.delay_ms(profile, execution, one.failures + 1, details[at]))
+        delay_ms = keyed_probes.set_aside(
+            context, profile, SetAside(execution, one.token, delay_ms), one.first_began_ms
+        )
         snooze = Failure(
             one.started_ms, one.ended_ms, errors[at].decode(), classes=(CIRCUIT_OPEN_CLASS,), retry_after_ms=delay_ms
         )

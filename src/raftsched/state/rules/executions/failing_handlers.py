@@ -20,10 +20,11 @@ import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
-from raftsched.model.retry import CHILD_FAILED_CLASS, is_retryable
+from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS, is_retryable
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.executions import keyed_probes, lease_blocks
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler import baselines
 from raftsched.state.scheduler.circuits import pair_parts
@@ -55,6 +56,32 @@ _CONFIRMING_PROBES = 3
 _FALSE_ALARM_FACTOR = 4
 # Workers and nodes batch their reports for less than this long.
 _REPORT_MS = 1_000
+_SURVIVAL_FACTOR, _LEAST_SURVIVAL_MS = 4, 3_000
+
+
+def survival_ms(failing_ms: int) -> int:
+    """Returns how long an attempt must run to suggest a recovery, if failures took `failing_ms`."""
+    return max(_LEAST_SURVIVAL_MS, _SURVIVAL_FACTOR * failing_ms)
+
+
+def on_heartbeat(context: ApplyContext, session: int) -> None:
+    """Lets open breakers admit one probe a second for each that survives on this worker, until the next outcome.
+
+    They stay open, because the service may only have begun to hang. If these probes fail, they still cost no attempts.
+    """
+    limits, circuits, now_ms = context.limits, context.limits.circuits, context.now_ms
+    if not (limits.breakers and circuits.tripped and (blocks := lease_blocks.newest(context, session))):
+        return
+    columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
+    counts = arrays.ints([count for block in blocks for count in block.profiles.values()])
+    leased_ms = arrays.ints([block.leased_ms for block in blocks for _ in block.profiles])
+    for slot, own in limits.positions_by_slot(columns, circuits.tripped):
+        circuit = circuits.tripped[slot]
+        survives = (circuit.failed_ms < leased_ms[own]) & (leased_ms[own] <= now_ms - survival_ms(circuit.failing_ms))
+        if circuit.opened_ms and (rate := 1000 * int(counts[own][survives].sum())) > circuit.rate:
+            circuit.content, circuit.at_ms, circuit.rate = content_at(circuit, now_ms), now_ms, rate
+            circuits.put(slot, circuit)
+            context.limits_eased([slot])
 
 
 def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
@@ -78,6 +105,7 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
         circuit = circuits.by_slot[slot]
         if _is_clear(circuit, circuit.session_lead) and (sessions[own] != circuit.session).any():
             # One worker has failed at what another can do.
+            keyed_probes.recall(context, circuit)
             circuits.remove([slot])
             continue
         recent = own[tokens[own] > circuit.token]
@@ -94,6 +122,7 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
 def _add_successes(context: ApplyContext, slot: int, records: Records) -> None:
     circuits, count = context.limits.circuits, len(records)
     circuit = circuits.by_slot[slot]
+    keyed_probes.recall(context, circuit)
     circuit.score -= _SUCCESS_WEIGHT * count + int(np.minimum(arrays.ints(records["failures"]), _OWN_FAILURES).sum())
     if circuit.opened_ms and circuit.probes >= _CONFIRMING_PROBES and count == 1:
         circuit.is_confirmed = 1
@@ -155,14 +184,14 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
     spared = [
         at
         for at, (failure, settings, tenant, lease) in each
-        if may_be_outage(settings, failure) and counter.add(settings, tenant, lease)
+        if may_be_outage(settings, failure) and counter.add(settings, tenant, lease) and not failure.permanent
     ]
     counter.store()
     return spared
 
 
 def may_be_outage(settings: Profile, failure: Failure) -> bool:
-    if failure.permanent or CHILD_FAILED_CLASS in failure.classes:
+    if (failure.permanent and LAST_ATTEMPT_CLASS not in failure.classes) or CHILD_FAILED_CLASS in failure.classes:
         return False
     permanent = settings.message.non_retryable_errors
     return not permanent or is_retryable(failure.classes, permanent)
@@ -218,6 +247,7 @@ class _FailureCounter:
                 continue
             self._changed[slot] = circuit
             circuit.streak_ms, circuit.failed_ms = circuit.streak_ms if circuit.streak else now_ms, now_ms
+            circuit.failing_ms = max(now_ms - leased_ms, circuit.failing_ms * 3 // 4)
             circuit.streak += 1
             circuit.failures += 1
             circuit.session, circuit.session_lead = _vote(circuit.session, circuit.session_lead, session)

@@ -6,6 +6,7 @@ blocks alone.
 """
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -18,12 +19,22 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import lease_rows
 from raftsched.store.executions.batch import ExecutionBatch
 
+_SAMPLED_BLOCKS = 32
+
 
 class NewLeaseBlock(NamedTuple):
     session: int
     token: int
     # The lease block's executions, within the batch that is being leased.
     part: slice
+
+
+def newest(context: ApplyContext, session: int) -> list[rows.LeaseRow]:
+    """Returns a session's newest blocks, as a sample of what it runs."""
+    cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
+    has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
+    found = islice(cursor.iterprev(), _SAMPLED_BLOCKS) if has_row else ()
+    return [rows.LeaseRow.unpack(value) for key, value in found if key.startswith(prefix)]
 
 
 def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLeaseBlock]) -> None:

@@ -12,7 +12,6 @@ a window, on all replicas alike.
 
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import nsmallest
-from itertools import islice
 
 import numpy as np
 
@@ -20,10 +19,11 @@ from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.profile_columns import ProfileColumns, Traits
-from raftsched.state.rules.executions.failing_handlers import may_be_outage
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions.failing_handlers import may_be_outage, survival_ms
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.outliers import FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
-from raftsched.store import arrays, keys, rows
+from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
@@ -41,12 +41,10 @@ _TENANT_BITS = 31
 MAX_ROWS = 20_000
 # A window is dropped this long after its latest failure if successes outweigh the failures, and else after a day.
 _FORGOTTEN_MS = 10_000
-# `Ejection.survival_ms` is this multiple of the time that the failures took, and at least the minimum.
-_SURVIVAL_FACTOR, _LEAST_SURVIVAL_MS = 4, 3_000
 # The leases of one burst reach all workers within this time.
 _SAME_BURST_MS = 1_000
 # What runs elsewhere is sampled from the newest lease blocks of a few workers.
-_SAMPLED_WORKERS, _SAMPLED_BLOCKS = 8, 32
+_SAMPLED_WORKERS = 8
 
 
 def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> None:
@@ -232,7 +230,7 @@ def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) ->
         since_ms=now_ms,
         token=context.token,
         leased_ms=int(leased_ms.max()),
-        survival_ms=max(_LEAST_SURVIVAL_MS, _SURVIVAL_FACTOR * (now_ms - int(leased_ms.min()))),
+        survival_ms=survival_ms(now_ms - int(leased_ms.min())),
         execution=failed.ids.item(-1),
         probe_ms=now_ms + FIRST_PROBE_MS,
     )
@@ -289,10 +287,7 @@ def _review(context: ApplyContext, pool: HandlerPool, running: _Running) -> None
 
 def _newest_leases(context: ApplyContext, session: int) -> Mapping[HandlerPool, tuple[Ints, Ints]]:
     """Returns, by pool, the lease time and the tenant of each profile in the session's newest lease blocks."""
-    cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
-    has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
-    newest = islice(cursor.iterprev(), _SAMPLED_BLOCKS) if has_row else ()
-    if not (blocks := [rows.LeaseRow.unpack(value) for key, value in newest if key.startswith(prefix)]):
+    if not (blocks := lease_blocks.newest(context, session)):
         return {}
     columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
     leased_ms = arrays.ints([block.leased_ms for block in blocks]).repeat([len(block.profiles) for block in blocks])

@@ -11,6 +11,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.jitter import mix64
 from raftsched.model.limits import DAY_MS, HOUR_MS
+from raftsched.model.retry import LAST_ATTEMPT_CLASS
+from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import LimitStored
 from raftsched.state.scheduler import circuits
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
@@ -197,6 +199,70 @@ def test_bad_jobs_at_the_head_do_not_keep_a_breaker_open(node: Node, layout: str
     fleet.run(50, lambda one: one.job not in good, 250)
     assert fleet.successes.total() == len(good)
     assert fleet.dead >= 40
+
+
+@pytest.mark.parametrize("handler", ["h", "other"])
+def test_bad_jobs_do_not_hold_up_their_key(node: Node, handler: str) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 15, concurrency_key="k", concurrency_limit=1)
+    node.create(5, handler=handler, concurrency_key="k", concurrency_limit=1)
+    fleet.run(150, lambda one: one.job <= 15, 1_000)
+    assert fleet.successes.total() == 5
+
+
+def test_probes_that_were_set_aside_return_with_the_recovery(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 20, concurrency_key="k", concurrency_limit=1, max_attempts=4)
+    fleet.run(2, down)
+    fleet.run(900, down, 15_000)
+    assert any(one.set_aside for one in fleet.circuits.tripped.values())
+    node.machine.commit()
+    node.reopen()
+    fleet.run(40, up, 1_000)
+    assert (fleet.successes.total(), fleet.dead) == (20, 0)
+    node.check()
+
+
+def test_a_surviving_probe_admits_more_until_one_fails(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 100)
+    fleet.run(1, down)
+    fleet.run(70, down, 1_000)
+    session, probes = fleet.sessions[0], dict[int, int]()
+    for _ in range(30):
+        node.advance(1_000)
+        node.renew(session, *sorted({*probes.values()}))
+        leased = node.lease(session, 2)
+        probes |= dict.fromkeys(leased.executions, leased.token)
+    assert len(probes) >= 10
+    fleet.running = {Attempt(token, execution, 0, "", session): 0 for execution, token in probes.items()}
+    assert fleet.run(10, down, 1_000) <= 2
+
+
+def test_last_attempts_eject_a_worker(node: Node) -> None:
+    fleet = Fleet(node, 200)
+    broken = fleet.sessions[0]
+    fleet.run(2, lambda one: one.worker == broken, permanent=True, error_classes=["OSError", LAST_ATTEMPT_CLASS])
+    assert node.machine.ejections
+    assert fleet.dead < 3 * SLOTS
+
+
+def test_last_attempts_open_a_breaker_but_never_run_again(node: Node) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 200)
+    starts = fleet.run(4, down, permanent=True, error_classes=["OSError", LAST_ATTEMPT_CLASS])
+    assert fleet.dead + len(fleet.running) == starts < 2 * PER_S
+
+
+@pytest.mark.parametrize("has_breaker", [False, True])
+def test_an_outage_keeps_the_demand_for_the_slots_in_use(node: Node, has_breaker: bool) -> None:
+    if has_breaker:
+        put_breaker(node)
+    fleet = Fleet(node, 300, tenants=list("abc"))
+    fleet.run(2, up)
+    fleet.run(3, down)
+    leasable = count_leasable(node.machine.lane_counts({QUEUE}), node.machine.queues.limits, node.now_ms)
+    assert leasable + len(fleet.running) == 2 * SLOTS
 
 
 def test_only_bad_jobs_become_dead_letters_after_a_day(node: Node) -> None:
