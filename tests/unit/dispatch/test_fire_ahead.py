@@ -351,3 +351,15 @@ def test_a_job_passes_a_batch_with_a_key_for_each_job_unless_it_shares_a_key(nod
     assert not node.job(500).last_execution
     looped.run_dry()
     assert node.job(500).last_execution < node.job(sharing).last_execution
+
+
+def test_a_job_does_not_pass_an_older_one_of_its_key_in_the_shard_of_another_node(node: Node) -> None:
+    (first,) = node.create(due_ms=START_MS + 1_000, concurrency_key="k", concurrency_limit=1)
+    node.create(5_000, due_ms=START_MS, tenant="backlog")
+    (second,) = node.create(due_ms=START_MS + 2_000, concurrency_key="k", concurrency_limit=1)
+    looped, foreign = LoopedMachine(node), keys.shard_of(first)
+    assert keys.shard_of(second) != foreign
+    node.do(command_pb2.AssignShards(owners=[node.node_id + (shard == foreign) for shard in ALL_SHARDS]))
+    looped.advance(2_000)
+    looped.steps_until_fired(second)
+    assert 0 < node.job(first).last_execution < node.job(second).last_execution

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.due_index.due import shards_to_fire
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.due import ranges, reading
@@ -44,8 +45,8 @@ class DueLanes:
 
 
 def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
-    """Reads up to `limit` entries of these shards, from the position `start` up to the time `until_ms`."""
-    found = reading.oldest(context.writer, shards, start, until_ms, limit + 1)
+    """Reads up to `limit` entries of the `shards_to_fire`, from the position `start` up to the time `until_ms`."""
+    found = reading.oldest(context.writer, shards_to_fire(context, [*shards]), start, until_ms, limit + 1)
     following = next((key[ranges.POSITION] for key in found.at(slice(limit, None)).due_keys()), None)
     profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
     # A retry can stay in the index after its job was deleted. Such entries are omitted.
