@@ -19,7 +19,7 @@ class SortedTable:
     def find(self, keys: Ints) -> Ints:
         """Returns the position of each key. Positions are valid until a key is added or removed."""
         positions = self.keys.searchsorted(keys, "right") - 1
-        positions[self.keys[positions] != keys] = 0
+        positions *= self.keys.take(positions) == keys
         return positions
 
     def get(self, keys: Ints) -> Ints:

@@ -149,9 +149,12 @@ class Division:
         ids = ledgers.lane_ids(lanes.handler, lanes.namespace)
         self._lanes = tier = _Tier(accounts, tenants.keys, tenants.rows[:, CLOCK], parent, ids)
         self._priority, self._columns = priority, lanes
-        self._handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger[priority]], ids)
-        if len(unknown := (tier.rows[:, COST] == 0).nonzero()[0]):
-            tier.cost[unknown] = _cost_or(accounts.table.get(self._handler_keys[unknown]), _GUESS)
+        self._handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger][priority], ids)
+        # Thousands of lanes have only a few handlers, so each of those is looked up once.
+        handlers = arrays.distinct(self._handler_keys)
+        self._handler = handlers.searchsorted(self._handler_keys)
+        self._handler_rows, self._handler_held = accounts.table.get(handlers), accounts.held(handlers)
+        tier.cost = _cost_or(tier.rows, _cost_or(self._handler_rows, _GUESS)[self._handler])
         tenants.weight = lanes.weight[firsts]
         if unseen is not None:
             weights = (np.add.reduceat(tenants.weight, starts) + unseen[present])[of_tenant]
@@ -170,14 +173,14 @@ class Division:
 
         Short jobs are often reported together, so even a busy handler may hold nothing at the time of a lease.
         """
-        charged_ms = self._accounts.table.get(self._handler_keys)[:, CHARGED_MS]
+        charged_ms = self._handler_rows[:, CHARGED_MS]
         turns = arrays.distinct(charged_ms).searchsorted(charged_ms)
-        return np.where(self._accounts.held(self._handler_keys)[0] > 0, len(turns), turns)
+        return np.where(self._handler_held[0] > 0, len(turns), turns).take(self._handler)
 
     def long_lanes(self) -> Mask:
         """Returns the lanes whose executions take longer than a prefetch lasts, or have run for long without an end."""
-        cost, (_, running) = self._lanes.cost, self._accounts.held(self._handler_keys)
-        found: Mask = cost + (running > 0) > _GUESS
+        _, running = self._handler_held
+        found: Mask = self._lanes.cost + (running > 0)[self._handler] > _GUESS
         return found
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
