@@ -28,12 +28,15 @@ def test_a_failed_step_is_named_and_links_to_its_workflow_run(visitor: Visitor, 
 
 
 @pytest.mark.parametrize("screen", ["desktop"])
-def test_the_job_list_filters_recurring_jobs(visitor: Visitor, shop: Shop) -> None:
-    visitor.open(shop.url, "jobs?q=re")
-    visitor.sees("receipt-70412")
+def test_the_job_list_filters_recurring_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.job(f"{name}-once", run_at=from_now(days=9))
+    shop.job(f"{name}-cron", cron_expr="0 0 29 2 *")
+    shop.workflow(name, {"fetch": [], "store": ["fetch"]})
+    visitor.open(shop.url, f"jobs?q={name}")
+    visitor.sees(f"{name}-once")
     visitor.main.get_by_label("Schedule").select_option("Recurring only")
-    expect(visitor.row("receipt")).to_have_count(0)
-    visitor.sees("refresh-prices", "warehouse / revenue")
+    expect(visitor.row(f"{name}-once")).to_have_count(0)
+    visitor.sees(f"{name}-cron", f"{name} / store")
 
 
 @pytest.mark.parametrize("screen", ["phone"])

@@ -16,6 +16,8 @@ from tests.released.golden import Log, difference
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 
 LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets", 5: "execution_values"}
+# On a busy machine, all logs of a release would exceed the time limit of one test.
+PARTS = 4
 
 
 @functools.cache
@@ -41,9 +43,10 @@ def require_same_digests(logs: Iterable[Log]) -> None:
     assert not differences, "a change is not behind its level:\n" + "\n".join(differences[:20])
 
 
+@pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_golden_logs_give_their_digests(release: Released) -> None:
-    require_same_digests(default_logs(release))
+def test_golden_logs_give_their_digests(release: Released, part: int) -> None:
+    require_same_digests(default_logs(release)[part::PARTS])
 
 
 @pytest.mark.soak
