@@ -21,8 +21,13 @@ from kombu import Producer
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
-from raftsched.client.messages.failure_reports import MAX_CLASSES, MAX_ERROR_BYTES, class_names, truncate
-from raftsched.model.retry import LAST_ATTEMPT_CLASS
+from raftsched.client.messages.failure_reports import (
+    LAST_ATTEMPT_CLASS,
+    MAX_CLASSES,
+    MAX_ERROR_BYTES,
+    class_names,
+    truncate,
+)
 
 # A celery.worker.request.Request: one message of a task, in the worker's main process.
 Request = Any

@@ -21,6 +21,7 @@ MAX_ERROR_BYTES = 4096
 MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
+LAST_ATTEMPT_CLASS = "raftsched.LastAttempt"
 WAITING_CLASS = "raftsched.Waiting"
 _MAX_FRAMES = 10
 # When a traceback is shortened, this many innermost frames are preferred, and this many innermost frames of the
