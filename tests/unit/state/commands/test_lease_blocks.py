@@ -6,13 +6,14 @@ from raftsched.state.rules.executions import lease_blocks
 from raftsched.store import arrays, id_columns, keys, rows
 from tests.unit.state.support.machines import Node, profile
 
-SESSION = 7
+SESSION = 1
 # An execution that is in no block.
 OTHER = 99
 
 
 def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     """Returns a context with one lease block in an otherwise empty store, and the block's key."""
+    assert node.open_session() == SESSION
     context = ApplyContext(node.store, node_id=1)
     context.token = 9
     settings = profile()
@@ -20,8 +21,13 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     execution_row = rows.changed_execution(bytes(rows.EXECUTION_BYTES), profile=interned.id)
     for execution in (*executions, OTHER):
         context.executions.add(keys.pack_id(execution), execution_row)
+    context.executions.flush()
+    context.executions.write(
+        context.executions.read(arrays.ints(sorted({*executions, OTHER}))).changed(session=SESSION)
+    )
     block = lease_blocks.NewLeaseBlock(SESSION, context.token, slice(0, len(executions)))
     lease_blocks.add(context, context.executions.read(arrays.ints(executions)), [block])
+    context.accounts.count_leased(context.executions.read(arrays.ints(executions)))
     return context, keys.lease(SESSION, 9)
 
 
