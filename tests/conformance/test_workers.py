@@ -142,8 +142,8 @@ async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(s
         assert cluster.failures()[slow.id].error_class == "raftsched.RunTimeout"
 
 
-def released(cluster: WorkerCluster) -> set[int]:
-    leases = [lease for release in cluster.all_messages("release") for lease in release.leases]
+def released(cluster: WorkerCluster, after: int = 0) -> set[int]:
+    leases = [lease for release in cluster.all_messages("release")[after:] for lease in release.leases]
     return {execution for lease in leases for execution in lease.execution_ids}
 
 
@@ -155,6 +155,8 @@ async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_
         [stuck] = cluster.offer("hang", run_timeout_ms=500)
         [late] = cluster.offer("linger", bytes(cluster.gate), run_timeout_ms=500)
         await cluster.until(lambda: cluster.begins(stuck) and cluster.begins(late))
+        # A busy worker may have released a lease that it could not start within 50 ms (rule W36).
+        earlier = len(cluster.all_messages("release"))
         cluster.lease_only_at(None)
         cluster.nodes[0].without_quorum = True
         await cluster.until(lambda: len(cluster.failures()) == 2)
@@ -162,11 +164,11 @@ async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_
         cluster.gate.touch()
         sent = len(cluster.all_messages("fail"))
         await cluster.until(lambda: len(cluster.all_messages("fail")) > sent + 1)
-        assert not released(cluster)
+        assert not released(cluster, earlier)
         cluster.nodes[0].without_quorum = False
-        await cluster.until(lambda: released(cluster))
+        await cluster.until(lambda: released(cluster, earlier))
         await cluster.heartbeats(2)
-        assert (released(cluster), cluster.held_tokens) == ({late.id}, [stuck.token])
+        assert (released(cluster, earlier), cluster.held_tokens) == ({late.id}, [stuck.token])
 
 
 @rule("W48")
