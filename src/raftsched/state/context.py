@@ -181,13 +181,20 @@ class ApplyContext:
         """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""
         self.executions.flush()
         self.due.flush()
-        for ready in self.ready_queues():
-            ready.flush()
+        self._flush_ready()
         self._ready_blocks.flush(self.executions.statuses)
         if self.accounts.table:
             self.accounts.trim(self.now_ms, ready=self.queues.total_ready, leased=self.state.leased)
         if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
             self._end_round_robin()
+
+    def _flush_ready(self) -> None:
+        for ready in (ready_queues := self.ready_queues()):
+            ready.flush()
+        # A later ready queue may have changed what a concurrency key admits in an earlier one.
+        for ready in ready_queues[:-1]:
+            if ready.key_queues.has_changed:
+                ready.flush()
 
     def _end_round_robin(self) -> None:
         """Loads the ready queues again for fair shares, as a restart would."""
@@ -200,13 +207,21 @@ class ApplyContext:
     def _load_ready(self) -> None:
         if not self._uses_round_robin:
             self.accounts.start()
-        for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
-            self.ready_for(suspicion).restore(records, blocks)
-            self.writer.allow_preemption()
+        with self._cursors.preserved():
+            for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
+                self.ready_for(suspicion).restore(records, blocks)
+                self.writer.allow_preemption()
+            self._flush_ready()
 
     def _new_ready(self, suspicion: int) -> ReadyQueue:
         shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors, self.accounts, suspicion
-        return unless_migrated(MigratingReadyQueue(*shared)) if self._uses_round_robin else ReadyQueue(*shared)
+        if self._uses_round_robin:
+            return unless_migrated(MigratingReadyQueue(*shared))
+        ready = ReadyQueue(*shared)
+        ready.key_queues.peers = lambda: [
+            other.key_queues for other in (self.ready, *self.suspects.ready_queues()) if other.suspicion != suspicion
+        ]
+        return ready
 
     def _read_executions(self, ids: Ints) -> ExecutionBatch:
         return self.executions.read(ids)

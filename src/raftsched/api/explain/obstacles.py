@@ -50,12 +50,17 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
     `subject` starts each summary, as in "execution 7 of job 3 waits".
     """
     profile = ctx.profile(row.profile)
-    found = obstacles(ctx, profile, subject, row.payload_bytes)
+    found = _own_obstacles(ctx, row, subject)
+    return found or _behind_in_key(ctx, profile, subject) or [_explain_ordinary_wait(ctx, profile, subject)]
+
+
+def _own_obstacles(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
+    found = obstacles(ctx, ctx.profile(row.profile), subject, row.payload_bytes)
     if suspicion.is_suspect(row.suspicion):
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
         found.append(make_explanation("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
-    return found or _behind_in_key(ctx, profile, subject) or [_explain_ordinary_wait(ctx, profile, subject)]
+    return found
 
 
 def _behind_in_key(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
@@ -66,7 +71,7 @@ def _behind_in_key(ctx: ExplainContext, profile: Profile, subject: str) -> list[
     key = profile.message.concurrency_key
     behind = f"{subject} for the concurrency key {key} behind execution {first}, which waits"
     older = ctx.profile(record.row.profile)
-    if found := obstacles(ctx, older, behind, record.row.payload_bytes):
+    if found := _own_obstacles(ctx, record.row, behind):
         return found
     needs_other_workers = (older.queue, older.handler) != (profile.queue, profile.handler)
     places = ctx.machine.queues.limits.key_capacity(profile.concurrency_key, profile.message.concurrency_limit)

@@ -9,7 +9,8 @@ A worker group that cannot run everything has its own cursors. With shared ones,
 tenants and lanes that only another group can serve.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 
 from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
@@ -70,6 +71,13 @@ class Cursors:
     def forget(self, scope: Scope) -> None:
         for group, cursors in self._cursors.pop(scope, {}).items():
             self._changed(scope, group, cursors)
+
+    @contextmanager
+    def preserved(self) -> Iterator[None]:
+        """Surrounds the loading of the ready queues, during which a priority may be empty for a moment."""
+        cursors, self._cursors = self._cursors, {}
+        yield
+        self._cursors = cursors
 
     def forget_all(self) -> None:
         for scope in [*self._cursors]:

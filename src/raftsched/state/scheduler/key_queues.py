@@ -3,11 +3,14 @@
 A *key queue* has the ready executions of one key and priority, whatever their queue, tenant and handler. The first
 ones, for which the key has capacity, are *admitted*: they are also in the lanes, like executions without a key. So a
 handler gets the same share with a million keys as with none.
+
+Suspects and borrowers have their own ready queues (suspects.py), and so their own parts of a key queue. The parts are
+merged to decide what is admitted.
 """
 
 import struct
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 
 import numpy as np
@@ -35,7 +38,8 @@ Capacity = Callable[[int, int, int, int], int]
 class KeyQueues:
     """The key queues of one ready queue. The core thread changes them, and other threads iterate only over copies.
 
-    After `add`, `remove` or `review`, the caller must call `admit`, and change the lanes as that says.
+    After `add`, `remove` or `review`, the caller must call `admit`, and change the lanes as that says. `add` and
+    `remove` also review the keys in the `peers`.
 
     Invariant: between commands, what is admitted follows from the stored state alone, as it does after a restart.
     """
@@ -43,6 +47,8 @@ class KeyQueues:
     def __init__(self, handler_name: Callable[[int], str], allow_preemption: Callable[[], None]) -> None:
         self._handler_name = handler_name
         self._allow_preemption = allow_preemption
+        # Returns the key queues of the other ready queues. ApplyContext sets it.
+        self.peers: Callable[[], Sequence[KeyQueues]] = tuple
         # By rank and key: the packed waiters in order of id. No dict and no key queue is empty.
         self._waiters: dict[int, dict[int, lanes.Entries]] = {}
         # By rank and key: the number of admitted waiters, unless all are admitted.
@@ -62,7 +68,7 @@ class KeyQueues:
         self._count_blocked(records, 1)
         for rank, keys, parts in _by_key(records, blocks):
             queues = self._waiters.setdefault(rank, {})
-            self._note(rank, keys)
+            self._note_with_peers(rank, keys)
             for key, more in zip(keys, parts, strict=True):
                 found = lanes.merged(queues[key], more, WAITER) if key in queues else more
                 queues[key] = bytearray(found) if len(found) > _SHORT_BYTES and isinstance(found, bytes) else found
@@ -74,7 +80,7 @@ class KeyQueues:
         for rank, keys, parts in _by_key(records, 0):
             if not (queues := self._waiters.get(rank, {})).keys() >= set(keys):
                 raise ImpossibleState("an execution is PENDING but not in the ready queue")
-            self._note(rank, keys)
+            self._note_with_peers(rank, keys)
             for key, unwanted in zip(keys, parts, strict=True):
                 queues[key], gone = lanes.without(queues[key], unwanted, WAITER)
                 removed.append(gone)
@@ -85,6 +91,11 @@ class KeyQueues:
         for rank, queues in self._waiters.items():
             if present := [*filter(queues.__contains__, keys)]:
                 self._note(rank, present)
+
+    def _note_with_peers(self, rank: int, keys: Collection[int]) -> None:
+        self._note(rank, keys)
+        for peer in self.peers():
+            peer.review(keys)
 
     def _note(self, rank: int, keys: Iterable[int]) -> None:
         changed, queues = self._changed.setdefault(rank, {}), self._waiters[rank]
@@ -100,15 +111,19 @@ class KeyQueues:
     def has_changed(self) -> bool:
         return bool(self._changed)
 
-    def admit(self, capacity: Capacity, newest_popped: Mapping[int, int]) -> tuple[Records, Records]:
+    def admit(
+        self, capacity: Capacity, newest_popped: Mapping[int, int], *, overtakes: bool
+    ) -> tuple[Records, Records]:
         """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now.
 
-        Both may omit waiters that stay admitted, if those are newer than the key's execution in `newest_popped`.
+        Both may omit waiters that stay admitted, if those are newer than the key's execution in `newest_popped`. With
+        `overtakes`, no places are kept for the older waiters of the `peers`.
         """
         before: list[bytes] = []
         after: list[lanes.Entries] = []
         for rank, changed in self._changed.items():
             queues, admitted = self._waiters[rank], self._admitted[rank]
+            elsewhere = [] if overtakes else [peer._waiters[rank] for peer in self.peers() if rank in peer._waiters]
             for key, earlier in changed.items():
                 self._allow_preemption()
                 before.append(earlier)
@@ -120,10 +135,8 @@ class KeyQueues:
                 if not size:
                     del queues[key]
                     continue
-                queue, limit, rate = _TERMS.unpack_from(waiters)
-                count = max(0, min(size, _MOST_ADMITTED, capacity(key, queue, limit & ~LARGE_LANE, rate)))
-                if count > 1:
-                    count = _count_alike(waiters[: count * WAITER_BYTES])
+                others = [part for peer in elsewhere if (part := peer.get(key))] if elsewhere else ()
+                count = _count_admitted(key, waiters, others, capacity)
                 if count < size:
                     admitted[key] = count
                 after.append(waiters[: count * WAITER_BYTES])
@@ -163,8 +176,9 @@ class KeyQueues:
         return _unpack([self._waiters.get(rank, {}).get(key, b"")[: most * WAITER_BYTES]])
 
     def first_before_blocked(self, rank: int, key: int) -> int:
-        """Returns the first execution of a key queue that has not admitted all, or else 0."""
-        return lanes.oldest(self.waiters(rank, key, 1).tobytes()) if key in self._admitted.get(rank, ()) else 0
+        """Returns the first execution of a key queue, here or in a peer, or 0 if all waiters here are admitted."""
+        parts = (self, *self.peers()) if key in self._admitted.get(rank, ()) else ()
+        return min(filter(None, [lanes.oldest(part.waiters(rank, key, 1).tobytes()) for part in parts]), default=0)
 
     def size(self, rank: int, key: int) -> int:
         return len(self._waiters.get(rank, {}).get(key, b"")) // WAITER_BYTES
@@ -247,6 +261,21 @@ def _without_overlap(before: bytes, after: lanes.Entries) -> tuple[bytes, lanes.
     if start < 0 or start % WAITER_BYTES or not before.startswith(after[:size], start):
         return before, after
     return before[:start] + before[start + size :], after[size:]
+
+
+def _count_admitted(key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity) -> int:
+    """Returns how many of the waiters have a place. `others` has the other parts of their key queue."""
+    queue, limit, rate = _TERMS.unpack_from(waiters)
+    if others:
+        _, limit, rate = _TERMS.unpack_from(min(waiters, *others))
+    size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LARGE_LANE, rate))) * WAITER_BYTES
+    own = leading = bytes(waiters[:size])
+    for part in others if size else ():
+        leading = bytes(lanes.merged(leading, bytes(part[:size]), WAITER)[:size])
+    count = _count_alike(leading) if len(leading) > WAITER_BYTES else len(leading) // WAITER_BYTES
+    if not (others and count):
+        return count
+    return int(np.count_nonzero(_unpack([own])["execution"] <= _unpack([leading])["execution"][count - 1]))
 
 
 def _count_alike(packed: lanes.Entries) -> int:

@@ -207,7 +207,8 @@ class ReadyQueue:
     def _admit(self, capacity: key_queues.Capacity, popped: Records | None = None) -> None:
         """Makes the lanes follow the changed key queues. `popped` has admitted executions that have left them."""
         newest = {} if popped is None else dict(sorted(popped[["concurrency_key", "execution"]].tolist()))
-        before, after = self.key_queues.admit(capacity, newest)
+        # The older executions of a borrower's key may wait for the very limit that only the borrower can free.
+        before, after = self.key_queues.admit(capacity, newest, overtakes=bool(self.suspicion & BORROWS))
         present = before if popped is None else key_queues.except_for(before, popped["execution"])
         if len(entering := key_queues.except_for(after, present["execution"])):
             self._enter_lanes(key_queues.without_keys(entering), arrays.ints(entering["block"]))

@@ -3,13 +3,15 @@
 from functools import partial
 from unittest import mock
 
+import pytest
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.scheduler import key_queues
 from raftsched.store import keys
 from tests.unit.state.support.limits import counts
 from tests.unit.state.support.machines import QUEUE, Node, create_command
-from tests.unit.state.support.workers import open_with
+from tests.unit.state.support.workers import crash, crash_with_all, open_with
 
 keyed = partial(create_command, concurrency_key="k", concurrency_limit=1)
 
@@ -50,6 +52,34 @@ def test_a_released_job_keeps_its_place(node: Node) -> None:
     leased = node.lease(node.open_session())
     node.release(leased.token, leased.executions)
     assert run_all(node) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("limit", "beside"), [(1, ()), (3, (2, 3))])
+def test_a_suspect_keeps_one_place(node: Node, limit: int, beside: tuple[int, ...], restarts: bool) -> None:
+    node.batch(keyed(1, handler="update", concurrency_limit=limit), keyed(5, concurrency_limit=limit))
+    node.fire()
+    for _ in range(2):
+        assert node.lease(open_with(node, "update")).jobs == (1,)
+        crash(node)
+    if restarts:
+        node.machine.commit()
+        node.reopen()
+    assert node.lease(session := open_with(node, "h")).jobs == beside
+    assert node.machine.first_of_key(0, 1) == 1
+    node.do(command_pb2.CancelJob(job=1))
+    assert node.machine.leasable(QUEUE, node.machine.handlers_of(session)) == 1
+    assert node.lease(session).jobs == (limit + 1,)
+
+
+def test_a_key_goes_on_once_its_poison_job_is_a_dead_letter(node: Node) -> None:
+    node.do(keyed(3))
+    node.fire()
+    crash_with_all(node, 2)
+    while (leased := node.lease(node.open_session())).jobs == (1,):
+        crash(node)
+    node.ack(leased.token, leased.executions)
+    assert [*leased.jobs, *run_all(node)] == [2, 3]
 
 
 def test_a_key_for_each_job_earns_a_handler_nothing(node: Node) -> None:
