@@ -2,7 +2,7 @@
 
 A key admits executions ahead of time (key_queues.py), and may admit too many: the tokens of its rate depend on the time
 of the lease, and each priority has its own key queue. A key that several priorities exhaust is divided like a limit
-(contended_limits.py).
+(contended_limits.py), also across worker pools (reservations.py).
 """
 
 from collections import Counter
@@ -13,6 +13,7 @@ import numpy as np
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.key_queues import KeyQueues
 from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
@@ -27,16 +28,20 @@ _LIMITED = ["queue", "tenant", "handler"]
 class KeyedWinners:
     """The keyed executions that have won slots in one pass of a lease. Masks have an item for each of `records`."""
 
-    def __init__(self, records: Records, key_queues: KeyQueues, allowance: Allowance) -> None:
-        self._key_queues, self._allowance = key_queues, allowance
+    def __init__(
+        self, records: Records, key_queues: KeyQueues, allowance: Allowance, reservations: Reservations | None
+    ) -> None:
+        self._key_queues, self._allowance, self._reservations = key_queues, allowance, reservations
         terms = records[_TERMS].tolist()
-        won = Counter(records["concurrency_key"].tolist())
+        self._keys: list[int] = records["concurrency_key"].tolist()
+        won = Counter(self._keys)
         # By key: the capacity that `divide` gives out.
         self.contended: dict[int, int] = {}
         if contested := key_queues.contested(won):
             left = {one[0]: self._left(*one) for one in sorted(terms) if one[0] in contested}
             self.contended = {key: count for key, count in left.items() if won[key] >= count}
-        self.is_contended: Mask = np.array([one[0] in self.contended for one in terms], np.bool_)
+            if reservations:
+                reservations.note_used(Resource.CONCURRENCY_KEY, arrays.ints(sorted(contested - {*self.contended})))
         self.is_taken: Mask = np.zeros(len(records), np.bool_)
         order = arrays.ints(records["execution"]).argsort().tolist()
         self.is_taken[order] = [terms[at][0] not in self.contended and self._take(*terms[at]) for at in order]
@@ -48,9 +53,14 @@ class KeyedWinners:
         """
         waiters = self._key_queues.admitted(self.contended)
         has_room = [all(map(self._allowance.left, _slots(*one))) for one in waiters[_LIMITED].tolist()]
-        waiters = waiters.compress(can_run(waiters) & has_room)
+        is_own = can_run(waiters)
+        competes = is_own.copy()
+        if self._reservations and not is_own.all():
+            competes[~is_own] = self._reservations.waiters_elsewhere(waiters.compress(~is_own))
         order = ("concurrency_key", "queue", "rank", "tenant", "execution")
-        waiters = waiters.take(np.lexsort([arrays.ints(waiters[field]) for field in reversed(order)]))
+        positions = np.lexsort([arrays.ints(waiters[field]) for field in reversed(order)])
+        positions = positions[(competes & has_room)[positions]]
+        waiters, is_own = waiters.take(positions), is_own[positions]
         key, queue, rank, tenant, oldest = (arrays.ints(waiters[field]) for field in order)
         (firsts, ledger), ones = runs_of(key), np.ones(len(key), np.int64)
         handler, namespace = arrays.ints(waiters["handler"]), arrays.ints(waiters["namespace"])
@@ -63,9 +73,21 @@ class KeyedWinners:
         for at in counts.nonzero()[0].tolist():
             slots = _slots(*waiters[_LIMITED].item(at))
             counts[at] = all(map(self._allowance.left, slots)) and self._take(*waiters[_TERMS].item(at))
-            for slot in slots if counts[at] else ():
+            for slot in slots if counts[at] and is_own[at] else ():
                 self._allowance.spend(slot, 1)
+        counts, reserved = counts * is_own, counts * ~is_own
+        if self._reservations:
+            self._reservations.note_used(Resource.CONCURRENCY_KEY, arrays.distinct(key.compress(counts)))
+            self._reservations.note_reserved(Resource.CONCURRENCY_KEY, arrays.distinct(key.compress(reserved)))
         return waiters.compress(counts), division, counts
+
+    def replaced_by(self, waiters: Records) -> Mask:
+        """Returns the winners whose slots go to the waiters that `divide` has returned."""
+        left, found = Counter(waiters["concurrency_key"].tolist()), []
+        for key in self._keys:
+            found.append(left[key] > 0)
+            left[key] -= 1
+        return np.array(found, np.bool_)
 
     def _left(self, key: int, limit: int, rate: int) -> int:
         return self._allowance.key_left(key, limit & ~LARGE_LANE, rate_of(rate) if rate else None)

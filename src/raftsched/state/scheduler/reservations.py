@@ -1,4 +1,4 @@
-"""Lets a lease leave a part of a contended limit to other worker pools.
+"""Lets a lease leave a part of a contended limit or concurrency key to other worker pools.
 
 A tenant's limit may cover short jobs in one service and long jobs in another. If each lease took all free places, the
 long jobs would soon hold them all. So a limit is also divided among the lanes that only other workers can run, provided
@@ -18,7 +18,8 @@ from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Lanes
 from raftsched.state.scheduler.source import Source
 from raftsched.state.scheduler.tenant_queues import TenantQueues
-from raftsched.store.arrays import Ints
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues.account_rows import CHARGED_MS, LEDGER, USED, WEIGHT
 
 # If no other pool uses a limit this soon after a reservation, their workers may be dead. The limit then has no
@@ -45,8 +46,7 @@ class Reservations:
 
     def lanes_elsewhere(self, resource: Resource, ids: Ints) -> Lanes | None:
         """Returns the lanes under these limits that this lease cannot serve, and that a worker with room can."""
-        ages_ms = self._ages_ms(resource, ids)
-        wanted = set(ids[(ages_ms < PATIENCE_MS) | (ages_ms >= _RETRY_MS)].tolist())
+        wanted = set(ids[self._may_reserve(resource, ids)].tolist())
         windows, left = [], _MOST_TENANTS
         for queue, name in self._source.unpaused_queues():
             if left > 0 and (resource != Resource.QUEUE or queue in wanted):
@@ -56,11 +56,23 @@ class Reservations:
                         left -= len(window.tenants)
         return Candidates(windows, self._allowance).lanes if windows else None
 
+    def waiters_elsewhere(self, waiters: Records) -> Mask:
+        """Returns the admitted waiters of keys (key_queues.py) that a worker with room can run."""
+        found, queues = np.zeros(len(waiters), np.bool_), set(waiters["queue"].tolist())
+        for queue, name in self._source.unpaused_queues():
+            for handlers in self._accounts.pools.groups_with_room(name) if queue in queues else ():
+                found |= (waiters["queue"] == queue) & self._source.can_run(handlers, waiters)
+        return found & self._may_reserve(Resource.CONCURRENCY_KEY, arrays.ints(waiters["concurrency_key"]))
+
     def reserve(self, resource: Resource, ids: Ints, counts: Mapping[int, int]) -> None:
         """Reserves places under these limits. `counts` has their number by slot."""
         for slot, count in counts.items():
             self._allowance.spend(slot, count)
         self.slots += counts
+        self.note_reserved(resource, ids)
+
+    def note_reserved(self, resource: Resource, ids: Ints) -> None:
+        """Stores the time of each limit's reservation, unless an earlier one is still unused."""
         ledgers = ledgers_of(resource, ids[self._ages_ms(resource, ids) >= _RETRY_MS])
         positions = self._accounts.open(ledgers - 1)
         for column, value in ((LEDGER, ledgers), (WEIGHT, 1), (USED, self._pool), (CHARGED_MS, self._allowance.now_ms)):
@@ -72,6 +84,10 @@ class Reservations:
         pools = table.get(keys)[:, USED]
         if len(ended := keys[(pools != 0) & (pools != self._pool)]):
             table.rows[self._accounts.open(ended), USED] = 0
+
+    def _may_reserve(self, resource: Resource, ids: Ints) -> Mask:
+        ages_ms = self._ages_ms(resource, ids)
+        return (ages_ms < PATIENCE_MS) | (ages_ms >= _RETRY_MS)
 
     def _ages_ms(self, resource: Resource, ids: Ints) -> Ints:
         """Returns the age of each limit's unused reservation, or _RETRY_MS if it has none."""

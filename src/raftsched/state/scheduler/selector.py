@@ -188,7 +188,7 @@ class Selector:
         records = source.read_records(arrays.ints(entries["execution"]))
         is_kept = records["concurrency_key"] == 0
         (positions,) = (~is_kept).nonzero()
-        winners = KeyedWinners(keyed := records.take(positions), source.key_queues, self._allowance)
+        winners = KeyedWinners(keyed := records.take(positions), source.key_queues, self._allowance, self._reservations)
         is_kept[positions] = winners.is_taken
         self._keep(found, entries.compress(is_kept), owners[is_kept], limits)
         if winners.contended:
@@ -198,7 +198,7 @@ class Selector:
                 self._selection.add(queue, rank, own)
             source.key_queues.remove(key_queues.as_ready(waiters))
             # The lanes that have won these slots pay for them.
-            is_kept[positions] |= winners.is_contended
+            is_kept[positions] |= winners.replaced_by(waiters)
         if len(keyed):
             source.key_queues.remove(keyed.compress(winners.is_taken))
             source.readmit(keyed, self._allowance)

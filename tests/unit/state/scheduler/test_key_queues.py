@@ -1,5 +1,6 @@
 """A concurrency key is a lock: its executions start oldest first, and it earns them no share."""
 
+from collections import Counter
 from functools import partial
 from unittest import mock
 
@@ -7,7 +8,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
-from raftsched.state.scheduler import key_queues
+from raftsched.state.scheduler import key_queues, reservations
 from raftsched.store import keys
 from tests.unit.state.support.limits import counts
 from tests.unit.state.support.machines import QUEUE, Node, create_command
@@ -80,6 +81,26 @@ def test_a_key_goes_on_once_its_poison_job_is_a_dead_letter(node: Node) -> None:
         crash(node)
     node.ack(leased.token, leased.executions)
     assert [*leased.jobs, *run_all(node)] == [2, 3]
+
+
+@pytest.mark.parametrize("terms", [{}, {"concurrency_limit": 2}, {"concurrency_limit": 9, "concurrency_rate": 1_000}])
+def test_priorities_share_a_key_across_worker_pools_while_their_workers_ask(node: Node, terms: dict[str, int]) -> None:
+    node.batch(keyed(50, handler="low", **terms), keyed(50, handler="high", priority=9, **terms))
+    node.fire()
+    low, high = open_with(node, "low"), open_with(node, "high")
+    node.do(command_pb2.SetSlots(sessions=[{"session": one, "slots": 4} for one in (low, high)]))
+    starts = Counter[int]()
+    while starts.total() < 20:
+        leases = [leased for one in (low, high) if (leased := node.lease(one, 4)).jobs]
+        assert leases
+        node.advance(1_000)
+        for leased in leases:
+            starts[leased.session] += len(leased.jobs)
+            node.ack(leased.token, leased.executions)
+    assert starts == {low: 2, high: 18}
+    assert not node.lease(low, 4).jobs
+    node.advance(reservations.PATIENCE_MS)
+    assert node.lease(low, 4).jobs
 
 
 def test_a_key_for_each_job_earns_a_handler_nothing(node: Node) -> None:
