@@ -7,7 +7,7 @@ execution, and the others are spread evenly over the backlog. After a success, t
 import numpy as np
 
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, Entries
-from raftsched.state.scheduler.limits import Allowance, handler_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, handler_slot, lane_slots, queue_slot
 from raftsched.state.scheduler.shares.tiers import Lanes
 from raftsched.store import arrays
 from raftsched.store.queues.circuit_rows import Circuit
@@ -34,8 +34,7 @@ def rotate_ages(lanes: Lanes, allowance: Allowance) -> None:
 
 def choose(allowance: Allowance, queue: int, tenant: int, handler: int, entries: Entries) -> bytes:
     """Returns the entry of a lane's probe, or nothing if no breaker of the lane is open."""
-    slots = pair_slot(tenant, handler), handler_slot(handler), tenant_slot(tenant), queue_slot(queue)
-    for circuit in map(allowance.circuits.get, slots):
+    for circuit in map(allowance.circuits.get, lane_slots(queue, tenant, handler)):
         if circuit and circuit.opened_ms:
             start = ENTRY_BYTES * _position(circuit, len(entries) // ENTRY_BYTES)
             return bytes(entries[start : start + ENTRY_BYTES])

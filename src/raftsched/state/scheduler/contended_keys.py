@@ -12,7 +12,11 @@ import numpy as np
 
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.key_queues import KeyQueues
-from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import (
+    Allowance,
+    key_slot,
+    lane_slots,
+)
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
@@ -52,7 +56,7 @@ class KeyedWinners:
         The caller must have subtracted all other executions of the pass from the allowance.
         """
         waiters = self._key_queues.admitted(self.contended)
-        has_room = [all(map(self._allowance.left, _slots(*one))) for one in waiters[_LIMITED].tolist()]
+        has_room = [all(map(self._allowance.left, lane_slots(*one))) for one in waiters[_LIMITED].tolist()]
         is_own = can_run(waiters)
         competes = is_own.copy()
         if self._reservations and not is_own.all():
@@ -71,7 +75,7 @@ class KeyedWinners:
         lanes = Lanes(queue, rank, tenant, ones, handler, namespace, sizes, oldest)
         counts = division.among(ledger, lanes, ones, wanted)
         for at in counts.nonzero()[0].tolist():
-            slots = _slots(*waiters[_LIMITED].item(at))
+            slots = lane_slots(*waiters[_LIMITED].item(at))
             counts[at] = all(map(self._allowance.left, slots)) and self._take(*waiters[_TERMS].item(at))
             for slot in slots if counts[at] and is_own[at] else ():
                 self._allowance.spend(slot, 1)
@@ -99,7 +103,3 @@ class KeyedWinners:
         if rate:
             self._allowance.take_tokens(key, rate_of(rate), 1)
         return True
-
-
-def _slots(queue: int, tenant: int, handler: int) -> tuple[int, ...]:
-    return queue_slot(queue), tenant_slot(tenant), handler_slot(handler), pair_slot(tenant, handler)

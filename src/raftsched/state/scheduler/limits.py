@@ -71,6 +71,11 @@ def pair_slot(tenant: int, handler: int) -> int:
     return ~(handler << 32 | tenant)
 
 
+def lane_slots(queue: int, tenant: int, handler: int) -> tuple[int, ...]:
+    """Returns the slots whose limits and circuits cover a lane, the most specific first."""
+    return pair_slot(tenant, handler), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
+
+
 def owner_of(slot: int) -> int:
     """Returns the slot of the limit whose circuit breaker covers a slot. For a pair, that is its handler's."""
     return _HANDLER | pair_parts(slot)[1] if slot < 0 else slot

@@ -8,7 +8,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import failures, retries
-from raftsched.state.scheduler.limits import pair_slot, slots_of
+from raftsched.state.scheduler.limits import lane_slots
 from raftsched.store import keys, rows
 from raftsched.store.queues.circuit_rows import Circuit, SetAside
 
@@ -25,7 +25,7 @@ def set_aside(context: ApplyContext, profile: Profile, probe: SetAside, first_be
     circuits = context.limits.circuits
     if not context.ready.key_queues.has_waiters(profile.concurrency_key):
         return probe.usual_delay_ms
-    for slot in (pair_slot(profile.tenant, profile.handler), *slots_of(profile)):
+    for slot in lane_slots(profile.queue, profile.tenant, profile.handler):
         if (circuit := circuits.tripped.get(slot)) and circuit.opened_ms and probe.token > circuit.token:
             others = [one for one in circuit.set_aside if one.execution != probe.execution]
             delay_ms = max(probe.usual_delay_ms, min(_STEP_MS * (len(others) + 1), _LONGEST_MS))
