@@ -12,6 +12,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
+from raftsched.state.rules.executions.failing_handlers import remove_circuits
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.scheduler.limits import (
     DEFAULT_KEY,
@@ -64,7 +65,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
     row = replace(row, content=min(content, row.burst * EXECUTION))
     context.limits.put(slot, key, row)
-    context.limits_eased((slot, *context.limits.remove_unguarded_circuits()))
+    context.limits_eased((slot, *remove_circuits(context, context.limits.unguarded_circuits())))
     return LimitStored(row, context.limits.leased(slot))
 
 
@@ -97,7 +98,7 @@ def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits_eased(context.limits.set_default(None))
     else:
         context.limits.delete(slot := slot_of_row(key, row))
-        context.limits_eased((slot, *context.limits.remove_unguarded_circuits()))
+        context.limits_eased((slot, *remove_circuits(context, context.limits.unguarded_circuits())))
     context.catalog.marks.note_reference_dropped()
 
 

@@ -105,12 +105,12 @@ class Circuits:
             del self.baselines[slot]
             self._writer.delete(self._writer.tables.meta, circuit_rows.key_of(META_BASELINE, slot))
 
-    def remove_excess(self) -> list[int]:
-        """Enforces MAX_CIRCUITS, and returns the removed slots. Old pairs that have not tripped go first."""
+    def excess(self) -> list[int]:
+        """Returns the slots to remove beyond MAX_CIRCUITS. Old pairs that have not tripped go first."""
         if (excess := len(self.by_slot) - MAX_CIRCUITS) <= 0:
             return []
         ranked = ((bool(one.rate), slot > 0, one.failed_ms, slot) for slot, one in self.by_slot.items())
-        return self.remove([rank[-1] for rank in nsmallest(excess + MAX_CIRCUITS // 10, ranked)])
+        return [rank[-1] for rank in nsmallest(excess + MAX_CIRCUITS // 10, ranked)]
 
     def expired(self, now_ms: int) -> list[int]:
         """Returns the slots of the circuits that have had no failure for long, in ascending order."""

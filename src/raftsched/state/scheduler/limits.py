@@ -230,9 +230,9 @@ class Limits:
         row = self.find(owner := owner_of(slot))
         return bool(row and row.circuit_breaker) or (owner >= _HANDLER and ALL_HANDLERS_KEY in self.breakers)
 
-    def remove_unguarded_circuits(self) -> list[int]:
-        """Removes the open circuits whose breakers are gone, and returns their slots."""
-        return self.circuits.remove(filterfalse(self.has_breaker, self.circuits.open_slots()))
+    def unguarded_circuits(self) -> list[int]:
+        """Returns the slots of the open circuits whose breakers are gone."""
+        return [*filterfalse(self.has_breaker, self.circuits.open_slots())]
 
     def open_circuits(self) -> Counter[bytes]:
         """Counts the open circuits by the key of each limit whose breaker covers them. Any thread may call it."""

@@ -64,6 +64,13 @@ def survival_ms(failing_ms: int) -> int:
     return max(_LEAST_SURVIVAL_MS, _SURVIVAL_FACTOR * failing_ms)
 
 
+def remove_circuits(context: ApplyContext, slots: list[int]) -> list[int]:
+    """Removes circuits, and recalls the probes that they have set aside. Returns the slots, for `limits_eased`."""
+    for slot in slots:
+        keyed_probes.recall(context, context.limits.circuits.by_slot[slot])
+    return context.limits.circuits.remove(slots)
+
+
 def on_heartbeat(context: ApplyContext, session: int) -> None:
     """Lets open breakers admit one probe a second for each that survives on this worker, until the next outcome.
 
@@ -105,8 +112,7 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
         circuit = circuits.by_slot[slot]
         if _is_clear(circuit, circuit.session_lead) and (sessions[own] != circuit.session).any():
             # One worker has failed at what another can do.
-            keyed_probes.recall(context, circuit)
-            circuits.remove([slot])
+            remove_circuits(context, [slot])
             continue
         recent = own[tokens[own] > circuit.token]
         if circuit.rate:
@@ -285,4 +291,4 @@ class _FailureCounter:
                 _set_rate(self._context, slot, circuit)
             self._circuits.put(slot, circuit)
         tripped = [slot for slot, circuit in self._changed.items() if circuit.rate]
-        self._context.limits_eased(tripped + self._circuits.remove_excess())
+        self._context.limits_eased(tripped + remove_circuits(self._context, self._circuits.excess()))

@@ -1,7 +1,8 @@
 """Keeps the failed probes of a circuit breaker from holding up their concurrency keys.
 
 A probe returns to the head of its key after its backoff, so a bad job would be the only probe for good. While others
-wait for the key, it is therefore *set aside*: its backoff is extended until an attempt under the breaker succeeds.
+wait for the key, it is therefore *set aside*: its backoff is extended until an attempt under the breaker succeeds,
+or the circuit is removed.
 """
 
 from raftsched.model.transitions import ExecutionState

@@ -210,14 +210,19 @@ def test_bad_jobs_do_not_hold_up_their_key(node: Node, handler: str) -> None:
     assert fleet.successes.total() == 5
 
 
-def test_probes_that_were_set_aside_return_with_the_recovery(node: Node) -> None:
-    put_breaker(node)
+@pytest.mark.parametrize("end", ["recovery", "deletion", "update"])
+def test_probes_that_were_set_aside_return_when_the_breaker_closes(node: Node, end: str) -> None:
+    put_breaker(node, name="h")
     fleet = Fleet(node, 20, concurrency_key="k", concurrency_limit=1, max_attempts=4)
     fleet.run(2, down)
     fleet.run(900, down, 15_000)
     assert any(one.set_aside for one in fleet.circuits.tripped.values())
     node.machine.commit()
     node.reopen()
+    if end == "deletion":
+        delete(node, LIMIT_SCOPE_HANDLER, "h")
+    elif end == "update":
+        node.want(LimitStored, command_pb2.PutLimit(scope=LIMIT_SCOPE_HANDLER, name="h", concurrency=5))
     fleet.run(40, up, 1_000)
     assert (fleet.successes.total(), fleet.dead) == (20, 0)
     node.check()
