@@ -11,7 +11,7 @@ from raftsched.dispatch.ports import MachineViews
 from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import ejected_offers
-from raftsched.state.scheduler.outliers import next_probe_ms
+from raftsched.state.scheduler.outliers import earliest_lease_ms, next_probe_ms
 from raftsched.store.queues.outlier_rows import HandlerPool
 
 # A plan looks at this many streams of ejected workers, which take turns.
@@ -35,7 +35,7 @@ def due_probe(
                 or machine.leasable(pool.queue, handlers)
                 or is_due(machine.refill_ms(pool.queue, handlers))
             ):
-                due.append((ejection.probe_ms, pool))
+                due.append((earliest_lease_ms(ejection), pool))
     return min(due)[1] if due else None
 
 

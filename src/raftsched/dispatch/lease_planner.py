@@ -394,7 +394,8 @@ class LeasePlanner:
             group = stream.apart = stream.apart or Group(stream.queues, joined.handlers)
             is_due = partial(self._is_due, group, now_s=now_s)
             if pool := ejected_streams.due_probe(machine, stream.session, joined.handlers, coming, is_due):
-                queues, limit = [pool.queue], 1
+                fills = machine.ejections[stream.session][pool].gets_first_attempts
+                queues, limit = [pool.queue], max(1, stream.free_slots) if fills else 1
             elif (
                 not joined.has_rivals
                 and (wanted := ejected_streams.leftover(machine, stream.session, joined, claimed, is_due))

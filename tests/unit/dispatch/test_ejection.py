@@ -11,9 +11,11 @@ import pytest
 
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.retry import LAST_ATTEMPT_CLASS
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.store.queues import outlier_rows
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER
 from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support.machines import QUEUE, Node
 
@@ -98,6 +100,10 @@ class Fleet:
 
     def ejected(self) -> set[int]:
         return set(self.node.machine.ejections)
+
+    def held_back(self) -> set[int]:
+        ejections = outlier_rows.read_ejections(self.node.machine.view())
+        return {session for session, _, ejection in ejections if not ejection.is_partial}
 
     def blamed(self) -> set[int]:
         ejections = outlier_rows.read_ejections(self.node.machine.view())
@@ -225,14 +231,63 @@ def test_few_jobs_of_a_trickle_are_probes_and_they_find_the_recovery(fleet: Flee
     assert not fleet.ejected()
 
 
-def test_an_ejection_ends_when_it_would_hold_back_most_of_the_pool(fleet: Fleet) -> None:
+@pytest.mark.parametrize(("broken", "nodes", "run_ms"), [(2, 1, 2_000), (4, 3, 500), (2, 1, HOUR_MS)])
+def test_a_broken_majority_leaves_the_retries_to_the_healthy_worker(
+    fleet: Fleet, broken: int, nodes: int, run_ms: int
+) -> None:
+    fleet.nodes, fleet.run_ms = nodes, run_ms
+    fleet.add()
+    bad = fleet.add_many(broken, always)
+    fleet.send(400)
+    fleet.run(6.1)
+    assert (fleet.dead_letters, fleet.succeeded) == (0, 8 * (6_000 // run_ms))
+    assert (fleet.blamed(), fleet.held_back()) == ({one.session for one in bad}, set())
+    for worker in bad:
+        assert 3 * 8 <= worker.started["mail"] <= 7 * 8
+        worker.fails = never
+    fleet.run(2.5)
+    assert {len(one.running) for one in bad} == {8}
+
+
+@pytest.mark.parametrize("is_celery", [False, True])
+def test_a_broken_majority_gets_last_attempts_only_as_probes(fleet: Fleet, is_celery: bool) -> None:
+    fleet.failure = {"permanent": True, "error_classes": [LAST_ATTEMPT_CLASS]} if is_celery else {}
+    fleet.add()
+    fleet.add_many(2, always)
+    fleet.send(200, max_attempts=3 if is_celery else 1)
+    fleet.run(4)
+    assert fleet.dead_letters <= 2 * (8 + 3)
+
+
+def test_ejected_workers_leave_the_probes_of_a_breaker_to_a_healthy_one(fleet: Fleet) -> None:
+    fleet.node.do(command_pb2.PutLimit(scope=LIMIT_SCOPE_HANDLER, name="*", circuit_breaker=True))
+    fleet.add_many(4, always)
+    fleet.send(200)
+    fleet.run(0.5)
+    assert fleet.node.machine.queues.limits.circuits.open_slots()
+    fleet.add(slots=1)
+    fleet.run(10)
+    assert fleet.succeeded >= 5
+
+
+def test_an_outage_ejects_nobody_beside_a_worker_that_is_full_of_older_jobs(fleet: Fleet) -> None:
+    fleet.run_ms = HOUR_MS
+    fleet.add()
+    fleet.send(100)
+    fleet.run(2)
+    fleet.add_many(2, always)
+    fleet.run(1)
+    assert not fleet.ever_ejected
+
+
+def test_ejections_become_partial_and_then_end_as_the_healthy_workers_leave(fleet: Fleet) -> None:
     healthy, broken = fleet.add_many(2), fleet.add_many(2, always)
     fleet.send(200)
     fleet.run(3)
     assert fleet.blamed() == {one.session for one in broken}
     fleet.stop(healthy[0])
     fleet.run(1)
-    assert len(fleet.ejected()) <= 1
+    assert not fleet.held_back()
     fleet.stop(healthy[1])
     fleet.run(1)
     assert not fleet.ejected()

@@ -8,6 +8,7 @@ crashed repeatedly, come from separate ready queues, so that a worker gets only 
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import count
 from typing import NamedTuple
 
@@ -20,7 +21,7 @@ from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.granting import grant
-from raftsched.state.commands.probing import take_probe
+from raftsched.state.commands.probing import take_probes
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
@@ -135,24 +136,22 @@ class _Leasing:
         handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
         for pool in [HandlerPool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
-            if (
-                self._left
-                and at not in self.served
-                and pool in ejections
-                and ejections[pool].probe_ms <= context.now_ms
-            ):
-                taken = take_probe(
-                    context, session, ids[pool.queue], ejected_offers.only(handlers, probe), ejections[pool]
-                )
+            if self._left and at not in self.served and pool in ejections:
+                only, fitting = ejected_offers.only(handlers, probe), partial(self._fitting, at)
+                taken = take_probes(context, session, pool, ids[pool.queue], only, fitting)
                 if taken and (taken := _startable(context, taken)):
-                    self._grant(taken, arrays.ints([at]), measure(context, taken, 0).progress)
-                    context.outliers.note_probe(session, pool, context.now_ms)
+                    self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
             self._narrowed = [ids[queue] for queue in queues], left
             for ready, max_size in sources(context, session):
                 if at not in self.served:
                     self._serve([at], ready, max_size, budget)
         self._narrowed = None
+
+    def _fitting(self, at: int, found: ExecutionBatch) -> int:
+        """Returns how many of these executions, from the first on, one share can take."""
+        measured, share = measure(self._context, found, self._payload_bytes_limit), self._shares[at]
+        return len(allocate([share], measured.sizes[: min(measured.fitting, share.limit, self._left)]))
 
     def _handlers_of(self, session: int) -> HandlerSet:
         handlers = self._context.worker_groups.handlers_of(session)

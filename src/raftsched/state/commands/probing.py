@@ -1,25 +1,63 @@
-"""Chooses the execution with which a lease probes an ejected worker (scheduler/outliers.py).
+"""Chooses the executions with which a lease probes an ejected worker (scheduler/outliers.py).
 
 The head of the queue would be a poor probe. It is usually a retry of what this worker has failed, and would lose all
 its attempts to probes. Or it is a bad job, which would hide the worker's recovery.
 """
 
+from collections.abc import Callable
+
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.scheduler.limits import handler_slot, lane_slots
+from raftsched.state.scheduler.outliers import earliest_lease_ms
 from raftsched.state.scheduler.selection import Taker
 from raftsched.store import arrays
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.outlier_rows import Ejection
+from raftsched.store.queues.limit_rows import EXECUTION, content_at
+from raftsched.store.queues.outlier_rows import HandlerPool
 
 # A probe is one of this many executions that are next, and that their limits and concurrency keys admit together.
 _CANDIDATES = 256
+# An ejected worker gets the probe of an open circuit breaker only if the other workers have left it for this long.
+# Several broken workers would otherwise fail all those probes, and keep the breaker open.
+_UNCLAIMED_MS = 500
 
 
-def take_probe(
-    context: ApplyContext, session: int, queue: int, handlers: HandlerSet, ejection: Ejection
+def take_probes(
+    context: ApplyContext,
+    session: int,
+    pool: HandlerPool,
+    queue: int,
+    handlers: HandlerSet,
+    fitting: Callable[[ExecutionBatch], int],
 ) -> ExecutionBatch | None:
-    """Removes a probe from the ready queue: one of the executions that have failed least. Tenants take turns."""
+    """Removes the probes that are due from the ready queue, and sets the time of the next.
+
+    A partially ejected worker gets first attempts that may be retried, as many as `fitting` allows. Otherwise the probe
+    is one of the executions that have failed least, and tenants take turns.
+    """
+    outliers, now_ms = context.outliers, context.now_ms
+    ejection = outliers.ejections.by_pool[pool][session]
+    if now_ms < earliest_lease_ms(ejection) or not (found := _candidates(context, session, queue, handlers)):
+        return None
+    if ejection.gets_first_attempts and ejection.fill_ms <= now_ms:
+        profiles = context.catalog.columns(found["profile"]).settings()
+        baseline = context.limits.circuits.baselines.get(handler_slot(profiles[0].handler))
+        outliers.note_fill(session, pool, now_ms, baseline.mean_run_ms if baseline else 0)
+        if new := found.where((found["failures"] == 0) & [one.message.max_attempts > 1 for one in profiles]):
+            return _take(context, new.part(0, fitting(new)))
+    if now_ms < ejection.probe_ms:
+        return None
+    outliers.note_probe(session, pool, now_ms)
+    found = found.where(found["failures"] == found["failures"].min())
+    tenants = context.catalog.columns(found["profile"])["tenant"]
+    distinct = arrays.distinct(tenants)
+    return _take(context, found.where(tenants == distinct[ejection.probes % len(distinct)]).part(0, 1))
+
+
+def _candidates(context: ApplyContext, session: int, queue: int, handlers: HandlerSet) -> ExecutionBatch | None:
     ready = context.ready
     if not (selection := ready.select([queue], _CANDIDATES, handlers, Taker(session))).parts:
         return None
@@ -28,10 +66,20 @@ def take_probe(
     if not handlers.takes_large and (large := found.where(found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES)):
         ready.separate_large(large.ids, large["profile"], context.now_ms)
         return None
-    found = found.where(found["failures"] == found["failures"].min())
-    tenants = context.catalog.columns(found["profile"])["tenant"]
-    distinct = arrays.distinct(tenants)
-    probe = found.where(tenants == distinct[ejection.probes % len(distinct)]).part(0, 1)
-    ready.remove(probe.ids.item(), context.catalog.by_id([probe.first("profile")])[0])
-    ready.flush()
-    return probe
+    if context.limits.breakers and context.limits.circuits.tripped:
+        profiles = context.catalog.by_id(found["profile"].tolist())
+        return found.take(arrays.ints([at for at, one in enumerate(profiles) if not _is_left_to_others(context, one)]))
+    return found
+
+
+def _is_left_to_others(context: ApplyContext, profile: Profile) -> bool:
+    since_ms = context.now_ms - _UNCLAIMED_MS
+    circuits = map(context.limits.circuits.tripped.get, lane_slots(profile.queue, profile.tenant, profile.handler))
+    return any(one and one.opened_ms and content_at(one, since_ms) < EXECUTION for one in circuits)
+
+
+def _take(context: ApplyContext, probes: ExecutionBatch) -> ExecutionBatch:
+    for execution, profile in zip(probes.ids.tolist(), context.catalog.by_id(probes["profile"].tolist()), strict=True):
+        context.ready.remove(execution, profile)
+    context.ready.flush()
+    return probes.take(probes.ids.argsort())

@@ -29,7 +29,9 @@ class EjectedWorker(NamedTuple):
         names = self.handlers
         what = listed(names) if len(names) <= _MAX_NAMED else counted(len(names), "handler")
         others = "other workers run without failing" if self.is_confirmed else "the other workers have yet to try"
-        return f"the worker {self.name} fails jobs of {what} that {others}, so it gets only probes"
+        is_partial = all(one.gets_first_attempts for one in self.ejections.values())
+        work = "first attempts and probes" if is_partial else "probes"
+        return f"the worker {self.name} fails jobs of {what} that {others}, so it gets only {work}"
 
 
 def ejected_workers(view: View, only_session: int = 0) -> list[EjectedWorker]:

@@ -3,6 +3,9 @@
 A *handler pool* is the workers that serve one queue and have one handler. A worker that is *ejected* from it gets that
 work only as *probes*: single executions at growing intervals. rules/executions/outlier_detection.py decides who is
 ejected.
+
+If most of a pool fails, its ejections are *partial*. They keep retries and last attempts for the healthy workers. The
+failing workers still fill their slots with first attempts from a backlog, about as often as healthy workers would.
 """
 
 from collections.abc import Mapping
@@ -19,6 +22,9 @@ FIRST_PROBE_MS, LONGEST_PROBE_MS = 500, 30_000
 # In a trickle of jobs, each job would otherwise be a probe. So a probe also waits for successes of the other workers,
 # whose number doubles up to PROBE_SPACING, unless the queue has had a backlog for BACKLOG_MS.
 PROBE_SPACING, BACKLOG_MS = 32, 1_500
+# The least interval at which a partially ejected worker fills its slots. Each time costs a selection, so the interval
+# is also at least _FILL_EACH_MS for each ejected worker of the pool.
+FILL_MS, _FILL_EACH_MS = 1_000, 20
 _MAX_DOUBLINGS = 16
 
 
@@ -88,12 +94,23 @@ class Outliers:
         probe_ms = now_ms + _doubled(FIRST_PROBE_MS, probes, LONGEST_PROBE_MS)
         self.set_ejection(session, pool, ejection._replace(probes=probes, probe_ms=probe_ms, successes_elsewhere=0))
 
+    def note_fill(self, session: int, pool: HandlerPool, now_ms: int, run_ms: int) -> None:
+        """Sets when a partially ejected worker may fill its slots again, given the handler's usual run time."""
+        ejections = self.ejections.by_pool[pool]
+        interval_ms = min(max(FILL_MS, run_ms, _FILL_EACH_MS * len(ejections)), LONGEST_PROBE_MS)
+        self.set_ejection(session, pool, ejections[session]._replace(fill_ms=now_ms + interval_ms))
+
+
+def earliest_lease_ms(ejection: Ejection) -> int:
+    return min(ejection.probe_ms, ejection.fill_ms) if ejection.gets_first_attempts else ejection.probe_ms
+
 
 def next_probe_ms(ejection: Ejection, ready_since_ms: int | None) -> int | None:
     """Returns when the next probe is due, given since when the queue's oldest execution has been ready, if any is."""
+    times_ms = [] if ready_since_ms is None else [max(earliest_lease_ms(ejection), ready_since_ms + BACKLOG_MS)]
     if ejection.successes_elsewhere >= _doubled(1, ejection.probes, PROBE_SPACING):
-        return ejection.probe_ms
-    return None if ready_since_ms is None else max(ejection.probe_ms, ready_since_ms + BACKLOG_MS)
+        times_ms.append(ejection.probe_ms)
+    return min(times_ms, default=None)
 
 
 def _doubled(first: int, times: int, most: int) -> int:

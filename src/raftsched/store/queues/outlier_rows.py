@@ -18,7 +18,7 @@ from raftsched.store.writer import Writer
 
 _END = b"\xff"
 _WINDOW = struct.Struct(">4q")
-_EJECTION = struct.Struct(">10q?")
+_EJECTION = struct.Struct(">11q3?")
 _LASTING_PROBES = 2
 
 
@@ -53,12 +53,22 @@ class Ejection(NamedTuple):
     execution: int
     # The earliest time of the next probe.
     probe_ms: int
+    # The earliest time at which the worker may fill its slots, while the ejection is partial.
+    fill_ms: int
     probes: int = 0
     failed_probes: int = 0
     # The successes of the pool's other workers since the latest probe. The count stops at PROBE_SPACING.
     successes_elsewhere: int = 0
     # Whether another worker has done well at the tenant's jobs since this worker began to fail them.
     others_succeed: bool = False
+    # Whether most of the pool fails too. The worker then still gets first attempts.
+    is_partial: bool = False
+    # Whether its failures end their jobs although attempts are left, as those of Celery tasks do.
+    ends_jobs: bool = False
+
+    @property
+    def gets_first_attempts(self) -> bool:
+        return self.is_partial and not self.ends_jobs
 
     @property
     def is_lasting(self) -> bool:

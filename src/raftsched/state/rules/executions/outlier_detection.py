@@ -2,8 +2,14 @@
 
 The terms are those of Envoy's outlier detection; scheduler/outliers.py defines them. Unlike a proxy, the cluster cannot
 wait for the others' successes, which may take minutes while a broken worker fails a whole backlog. So it ejects at
-once, and takes that back if most of the pool turns out to fail too. It blames the worker only later, once the ejection
-is confirmed (`Ejection.is_confirmed`).
+once, and takes that back if the others turn out to fail too. It blames the worker only later, once the ejection is
+confirmed (`Ejection.is_confirmed`).
+
+| Healthy workers | A failing worker is |
+|---|---|
+| at least half of the pool | ejected |
+| fewer, and one of them succeeds, runs a new attempt, or has a free slot for one | partially ejected |
+| otherwise | not ejected; failing_handlers.py paces the handler |
 
 Failures are counted by tenant, so that one tenant's bad jobs neither eject a healthy worker nor hide a broken one. A
 tenant is identified by its interned id and that of its namespace. If the sweep reuses an id, two tenants briefly share
@@ -12,6 +18,7 @@ a window, on all replicas alike.
 
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import nsmallest
+from typing import NamedTuple
 
 import numpy as np
 
@@ -22,7 +29,7 @@ from raftsched.state.memory.profile_columns import ProfileColumns, Traits
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.failing_handlers import may_be_outage, survival_ms
 from raftsched.state.rules.executions.failures import Failure
-from raftsched.state.scheduler.outliers import FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
+from raftsched.state.scheduler.outliers import FILL_MS, FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
@@ -31,8 +38,8 @@ from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
 # One attempt, in the unit of a window. After each failure, a window is scaled down to at most _WINDOW_SIZE.
 _ONE = 1_000
 _WINDOW_SIZE = 16 * _ONE
-# Thresholds, as (failures, percent of the attempts). A *failing* worker is ejected, unless more than half of its pool
-# is *affected*. The gap between the two keeps chance from ejecting a worker whose handler is flaky everywhere.
+# Thresholds, as (failures, percent of the attempts). A *failing* worker may be ejected, and an *affected* one is not
+# healthy. The gap between the two keeps chance from ejecting a worker whose handler is flaky everywhere.
 _FAILING, _AFFECTED = (5, 85), (3, 40)
 # A worker has windows for this many tenants in a pool. All further tenants share the window _OTHER_TENANTS.
 _MAX_TENANTS, _OTHER_TENANTS = 4, 0
@@ -49,9 +56,10 @@ _SAMPLED_WORKERS = 8
 
 def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> None:
     """Counts failed attempts against their workers."""
-    if context.level < levels.OUTLIER_EJECTION or not (
-        failed := ended.where(_may_blame_worker(context, ended, details))
-    ):
+    if context.level < levels.OUTLIER_EJECTION:
+        return
+    (counted,) = _may_blame_worker(context, ended, details).nonzero()
+    if not (failed := ended.take(counted)):
         return
     columns, outliers = context.catalog.columns(failed["profile"]), context.outliers
     tenants, sessions, running = _tenants(columns), failed["session"], _Running(context)
@@ -68,8 +76,9 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequenc
         comparison = _Comparison(context, pool, running)
         for session, tenant, own in failing if outliers.windows.count < MAX_ROWS else ():
             if not outliers.ejections.get(session, pool) and comparison.may_eject(session, tenant):
-                outliers.set_ejection(session, pool, _new_ejection(context, tenant, failed.take(own)))
-        _readmit_majority(context, pool, _Comparison(context, pool, running))
+                ejection = _new_ejection(context, tenant, failed.take(own), details[counted.item(own[-1])])
+                outliers.set_ejection(session, pool, comparison.revised(session, ejection))
+        _revise_all(context, pool, _Comparison(context, pool, running))
 
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
@@ -106,13 +115,14 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
         if len(kept) < len(windows):
             outliers.set_windows(session, pool, kept)
         if ejection := outliers.ejections.get(session, pool):
-            was_rewound = ejection.probe_ms > now_ms + LONGEST_PROBE_MS
+            was_rewound = max(ejection.probe_ms, ejection.fill_ms) > now_ms + LONGEST_PROBE_MS
             if was_rewound or ejection.tenant not in kept or pool.queue not in context.sessions[session].queues:
                 outliers.forget(session, pool)
     if ejections := outliers.ejections.by_session.get(session):
         running = _Running(context)
         for pool, ejection in sorted(ejections.items()):
-            if len(running.tenants([session], pool, ejection.leased_ms, now_ms - ejection.survival_ms)):
+            leased_ms, _ = running.of([session], pool)
+            if _any_between(leased_ms, ejection.leased_ms, now_ms - ejection.survival_ms):
                 _recover(context, session, pool, ejection)
             elif session == min(outliers.ejections.by_pool[pool]):
                 # A review reads the whole pool, so only one of its ejected workers causes it.
@@ -131,13 +141,22 @@ class _Running:
         self._context = context
         self._leases: dict[int, Mapping[HandlerPool, tuple[Ints, Ints]]] = {}
 
-    def tenants(self, sessions: list[int], pool: HandlerPool, from_ms: int = 0, until_ms: int = keys.MAX_MS) -> Ints:
-        """Returns the tenants of the pool's unfinished attempts that were leased between the two times."""
+    def of(self, sessions: list[int], pool: HandlerPool) -> tuple[Ints, Ints]:
+        """Returns the lease times and the tenants of these workers' unfinished attempts in the pool."""
         self._leases |= {one: _newest_leases(self._context, one) for one in sessions if one not in self._leases}
-        found = [arrays.ints([])]
-        for leased_ms, tenants in filter(None, [self._leases[session].get(pool) for session in sessions]):
-            found.append(tenants[(from_ms <= leased_ms) & (leased_ms <= until_ms)])
-        return np.concatenate(found)
+        found = filter(None, [self._leases[session].get(pool) for session in sessions])
+        leased_ms, tenants = zip((arrays.ints([]), arrays.ints([])), *found, strict=True)
+        return np.concatenate(leased_ms), np.concatenate(tenants)
+
+
+class _Peers(NamedTuple):
+    """The healthy workers of a pool, with regard to one tenant."""
+
+    are_half: bool
+    has_free_slot: bool
+    # From a sample of them: whether they run any of the pool's attempts, and the lease times of the tenant's attempts.
+    are_busy: bool
+    leased_ms: Ints
 
 
 class _Comparison:
@@ -147,26 +166,36 @@ class _Comparison:
         self._context = context
         self._pool = pool
         self._running = running
-        self._healthy: dict[tuple[str, int, tuple[int, int]], list[int]] = {}
+        self._peers: dict[tuple[str, int, tuple[int, int]], _Peers | None] = {}
 
     def may_eject(self, session: int, tenant: int) -> bool:
-        """Whether enough of the pool is healthy, and is not just busy with the jobs of other tenants."""
-        if not (others := self.healthy(session, tenant, _AFFECTED)):
-            return False
-        elsewhere = self._running.tenants(others, self._pool)
-        return not len(elsewhere) or _includes(elsewhere, tenant)
+        """Whether the pool has healthy workers that are not just busy with the jobs of other tenants."""
+        peers = self.peers(session, tenant, _AFFECTED)
+        return peers is not None and (not peers.are_busy or len(peers.leased_ms) > 0)
 
-    def healthy(self, session: int, tenant: int, threshold: tuple[int, int]) -> list[int]:
-        """Returns some workers that are below the threshold, or none unless those are at least half of the pool.
+    def revised(self, session: int, ejection: Ejection) -> Ejection | None:
+        """Applies this module's table. A few bad jobs on the other workers do not end a confirmed ejection."""
+        peers = self.peers(session, ejection.tenant, _FAILING if ejection.is_confirmed else _AFFECTED)
+        if peers and (
+            peers.are_half
+            or ejection.others_succeed
+            or peers.has_free_slot
+            or _any_between(peers.leased_ms, ejection.leased_ms - _SAME_BURST_MS, keys.MAX_MS)
+        ):
+            return ejection._replace(is_partial=not peers.are_half)
+        return None
+
+    def peers(self, session: int, tenant: int, threshold: tuple[int, int]) -> _Peers | None:
+        """Describes the workers that are below the threshold, if there are any.
 
         Only workers that can take over the session's work count: they serve its namespaces, and are not draining.
         """
         case = self._context.worker_groups.handlers_of(session).namespace, tenant, threshold
-        if case not in self._healthy:
-            self._healthy[case] = self._find_healthy(*case)
-        return self._healthy[case]
+        if case not in self._peers:
+            self._peers[case] = self._find_peers(*case)
+        return self._peers[case]
 
-    def _find_healthy(self, namespace: str, tenant: int, threshold: tuple[int, int]) -> list[int]:
+    def _find_peers(self, namespace: str, tenant: int, threshold: tuple[int, int]) -> _Peers | None:
         context, pool = self._context, self._pool
         members = {
             session
@@ -179,11 +208,16 @@ class _Comparison:
         for session, windows in context.outliers.windows.by_pool.get(pool, {}).items():
             if _fails_too(windows, tenant, threshold, is_idle=session not in context.occupancy.leased):
                 healthy.discard(session)
-        return nsmallest(_SAMPLED_WORKERS, healthy) if 2 * len(healthy) >= len(members) else []
-
-    def is_minority(self, session: int, ejection: Ejection) -> bool:
-        """Whether an ejection may last. A few bad jobs on the other workers do not end one that is confirmed."""
-        return bool(self.healthy(session, ejection.tenant, _FAILING if ejection.is_confirmed else _AFFECTED))
+        if not healthy:
+            return None
+        leased, slots = context.occupancy.leased, context.occupancy.slots
+        leased_ms, tenants = self._running.of(nsmallest(_SAMPLED_WORKERS, healthy), pool)
+        return _Peers(
+            are_half=2 * len(healthy) >= len(members),
+            has_free_slot=any(leased.get(one, 0) < slots.get(one, 1) for one in healthy),
+            are_busy=len(tenants) > 0,
+            leased_ms=leased_ms if tenant == _OTHER_TENANTS else leased_ms[tenants == tenant],
+        )
 
 
 def _may_blame_worker(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Mask:
@@ -223,7 +257,7 @@ def _with_successes(windows: Mapping[int, Window], more: int) -> dict[int, Windo
     }
 
 
-def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) -> Ejection:
+def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch, last: Failure) -> Ejection:
     leased_ms, now_ms = failed["leased_ms"], context.now_ms
     return Ejection(
         tenant=tenant,
@@ -233,6 +267,8 @@ def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) ->
         survival_ms=survival_ms(now_ms - int(leased_ms.min())),
         execution=failed.ids.item(-1),
         probe_ms=now_ms + FIRST_PROBE_MS,
+        fill_ms=now_ms + FILL_MS,
+        ends_jobs=last.permanent,
     )
 
 
@@ -264,22 +300,21 @@ def _recover(context: ApplyContext, session: int, pool: HandlerPool, ejection: E
     context.outliers.set_windows(session, pool, dict.fromkeys(tenants, Window(0, _WINDOW_SIZE, context.now_ms)))
 
 
-def _readmit_majority(context: ApplyContext, pool: HandlerPool, comparison: _Comparison) -> None:
+def _revise_all(context: ApplyContext, pool: HandlerPool, comparison: _Comparison) -> None:
     for session, ejection in sorted(context.outliers.ejections.by_pool.get(pool, {}).items()):
-        if not comparison.is_minority(session, ejection):
-            context.outliers.set_ejection(session, pool, None)
+        context.outliers.set_ejection(session, pool, comparison.revised(session, ejection))
 
 
 def _review(context: ApplyContext, pool: HandlerPool, running: _Running) -> None:
     """Checks a pool's ejections against its current members, and against the attempts that those have run for long."""
     outliers, comparison = context.outliers, _Comparison(context, pool, running)
-    _readmit_majority(context, pool, comparison)
+    _revise_all(context, pool, comparison)
     unproven = sorted(item for item in outliers.ejections.by_pool.get(pool, {}).items() if not item[1].others_succeed)
     first = context.index % max(1, len(unproven))
     for session, ejection in (unproven[first:] + unproven[:first])[:_SAMPLED_WORKERS]:
-        others = comparison.healthy(session, ejection.tenant, _AFFECTED)
+        peers = comparison.peers(session, ejection.tenant, _AFFECTED)
         from_ms, until_ms = ejection.leased_ms - _SAME_BURST_MS, context.now_ms - ejection.survival_ms
-        if _includes(running.tenants(others, pool, from_ms, until_ms), ejection.tenant):
+        if peers and _any_between(peers.leased_ms, from_ms, until_ms):
             outliers.set_ejection(session, pool, ejection._replace(others_succeed=True))
         elif not comparison.may_eject(session, ejection.tenant):
             outliers.set_ejection(session, pool, None)
@@ -323,6 +358,10 @@ def _is_outdated(window: Window, now_ms: int) -> bool:
     """A failure in the future is from before a rewind of the clock, and is outdated too."""
     is_outweighed = window.successes >= _WINDOW_SIZE and not _exceeds(window, _AFFECTED)
     return not 0 <= now_ms - window.failed_ms <= (_FORGOTTEN_MS if is_outweighed else DAY_MS)
+
+
+def _any_between(times_ms: Ints, from_ms: int, until_ms: int) -> bool:
+    return bool(np.count_nonzero((from_ms <= times_ms) & (times_ms <= until_ms)))
 
 
 def _includes(tenants: Ints, tenant: int) -> bool:
