@@ -1,7 +1,9 @@
 """Chooses the executions with which an open circuit breaker probes.
 
-The oldest executions may be bad jobs, which would keep the breaker open. Every third probe is therefore the newest
-execution, and the others are spread evenly over the backlog. After a success, the next probe comes from the same place.
+The oldest executions may be bad jobs, which would keep the breaker open. Probes therefore come in threes: the newest
+execution, the oldest, and one of a series that spreads evenly over the backlog. Jobs that usually need retries succeed
+first among the oldest. The first three probes leave that one out, because only new executions confirm an outage. After
+a success, the next probe comes from the same place.
 """
 
 import numpy as np
@@ -12,14 +14,16 @@ from raftsched.state.scheduler.shares.tiers import Lanes
 from raftsched.store import arrays
 from raftsched.store.queues.circuit_rows import Circuit
 
-_NEWEST_EVERY = 3
+_CYCLE = 3
 # The fraction of the golden ratio, out of _ONE. Its multiples fill a range without leaving large gaps.
 _GOLDEN, _ONE = 40_503, 1 << 16
 
 
 def _position(circuit: Circuit, size: int) -> int:
     turn = circuit.probe_turn
-    return turn * _GOLDEN % _ONE * size // _ONE if turn % _NEWEST_EVERY else size - 1
+    if turn % _CYCLE == 0:
+        return size - 1
+    return 0 if turn % _CYCLE == 1 and turn > _CYCLE else turn * _GOLDEN % _ONE * size // _ONE
 
 
 def rotate_ages(lanes: Lanes, allowance: Allowance) -> None:

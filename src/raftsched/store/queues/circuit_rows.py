@@ -27,8 +27,12 @@ class Baseline:
     # Recent successes in thousandths, and the time during which any of them was leased. Both decay together.
     work: int = 0
     busy_ms: int = 0
-    # The number of successes ever.
+    # The number of successes ever: those that no circuit has slowed, and the others.
     successes: int = 0
+    slowed_successes: int = 0
+    # How many of them all had failed before, and the sum of those failures.
+    retried: int = 0
+    retries: int = 0
     # The latest success: its time, its session, and the time from its lease to its report.
     at_ms: int = 0
     session: int = 0

@@ -7,7 +7,8 @@ scheduler/circuits.py explains the terms. A failure counts in these circuits:
   outage that hits thousands of tenants with one job each, but ignores one tenant's bad jobs;
 * those of its queue and its tenant, if their limits have a circuit breaker. These open, but never pace.
 
-The failures of an ejected worker (outlier_detection.py) trip nothing.
+The failures of an ejected worker (outlier_detection.py) trip nothing, and neither do those that are usual for
+the handler (usual_failures.py).
 
 Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 quick failures the pair trips, and starts
 16 jobs a second as before. Under a breaker it starts a probe every 1 to 15 s, and a failed probe costs no attempt.
@@ -24,11 +25,11 @@ from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS, is_ret
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
-from raftsched.state.rules.executions import keyed_probes, lease_blocks
+from raftsched.state.rules.executions import keyed_probes, lease_blocks, usual_failures
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler import baselines
 from raftsched.state.scheduler.circuits import pair_parts
-from raftsched.state.scheduler.limits import handler_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import handler_slot, owner_of, pair_slot, queue_slot, tenant_slot
 from raftsched.store import arrays
 from raftsched.store.arrays import Mask, Records
 from raftsched.store.executions.batch import ExecutionBatch
@@ -40,7 +41,7 @@ from raftsched.store.queues.outlier_rows import HandlerPool
 MIN_FAILURES, MIN_FAILURES_WITHOUT_SUCCESS = 10, 100
 # A success cancels this many failures, so a score grows only while more than two attempts in three fail.
 _SUCCESS_WEIGHT = 2
-# It also cancels up to this many of its own earlier failures, so jobs that always need a retry keep their rate.
+# It also cancels up to this many of its own earlier failures, and as many as are usual for its handler.
 _OWN_FAILURES = 2
 # The lowest pace, per 1,000 s.
 _MIN_RATE = 100
@@ -96,8 +97,11 @@ def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
     if context.level < levels.CIRCUITS:
         return
     circuits, columns = context.limits.circuits, context.catalog.columns(ended["profile"])
-    if circuits.by_slot and (is_slowed := _recover(context, ended, columns)).any():
-        ended, columns = ended.where(~is_slowed), columns.take((~is_slowed).nonzero()[0])
+    if circuits.by_slot or np.count_nonzero(ended.records["failures"]):
+        is_slowed = _recover(context, ended, columns)
+        usual_failures.learn(circuits, columns["handler"], ended["failures"], is_slowed)
+        if is_slowed.any():
+            ended, columns = ended.where(~is_slowed), columns.take((~is_slowed).nonzero()[0])
     if ended:
         baselines.measure(circuits, columns["handler"], ended, context.now_ms)
 
@@ -130,6 +134,8 @@ def _add_successes(context: ApplyContext, slot: int, records: Records) -> None:
     circuit = circuits.by_slot[slot]
     keyed_probes.recall(context, circuit)
     circuit.score -= _SUCCESS_WEIGHT * count + int(np.minimum(arrays.ints(records["failures"]), _OWN_FAILURES).sum())
+    if baseline := circuits.baselines.get(owner_of(slot)):
+        circuit.score -= usual_failures.of(baseline) * count
     if circuit.opened_ms and circuit.probes >= _CONFIRMING_PROBES and count == 1:
         circuit.is_confirmed = 1
     elif circuit.opened_ms:
@@ -184,7 +190,7 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
         return []
     columns = context.catalog.columns(ended["profile"])
     counter = _FailureCounter(context, arrays.counts_by_value(columns["handler"]))
-    fields = ended["session"], ended["token"], ended["leased_ms"], ~ended.has_tail
+    fields = ended["session"], ended["token"], ended["leased_ms"], ended["failures"] + 1, ~ended.has_tail
     leases = map(_Lease, *(column.tolist() for column in fields))
     each = enumerate(zip(details, columns.settings(), columns["tenant"].tolist(), leases, strict=True))
     spared = [
@@ -207,6 +213,7 @@ class _Lease(NamedTuple):
     session: int
     token: int
     leased_ms: int
+    attempt: int
     # Whether the execution had not run before.
     is_first: bool
 
@@ -223,25 +230,29 @@ class _FailureCounter:
         self._handlers: dict[int, tuple[Baseline, int]] = {}
 
     def _handler(self, handler: int) -> tuple[Baseline, int]:
-        """Returns a handler's baseline, and how many failures in a row it may show although few attempts fail.
+        """Returns a handler's baseline, and how many failures in a row it may show without an outage.
 
         That happens because failures are reported in batches, and often sooner than the successes that began with them.
+        If failures are usual, it also happens by chance.
         """
         if handler not in self._handlers:
             leased = self._limits.leased(handler_slot(handler))
             baseline = baselines.at_failure(self._circuits, handler, leased + self._ended_by_handler[handler])
-            self._handlers[handler] = baseline, max(leased // 2, baselines.successes_in(baseline, _REPORT_MS // 4))
+            slack = max(leased // 2, baselines.successes_in(baseline, _REPORT_MS // 4))
+            self._handlers[handler] = baseline, slack + MIN_FAILURES * usual_failures.of(baseline)
         return self._handlers[handler]
 
     def add(self, settings: Profile, tenant: int, lease: _Lease) -> bool:
         """Counts one failure, and returns whether it is spared."""
-        session, token, leased_ms, is_first = lease
+        session, token, leased_ms, attempt, is_first = lease
         now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
         slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler)]
         if self._limits.breakers:
             slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
         ejections = self._context.outliers.ejections.by_session.get(session)
         is_ejected = bool(ejections and HandlerPool(settings.source.queue, settings.source.handler) in ejections)
+        known = self._circuits.baselines.get(of_handler)
+        is_usual = known is not None and attempt <= min(usual_failures.of(known), settings.message.max_attempts - 1)
         is_spared = False
         for slot in slots:
             circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()
@@ -249,7 +260,7 @@ class _FailureCounter:
                 is_spared |= now_ms - circuit.opened_ms < MAX_SPARING_MS
                 circuit.probe_turn += token > circuit.token
                 circuit.probes += is_first and token > circuit.token
-            elif is_ejected or (slot == of_handler and of_pair in tripped):
+            elif is_ejected or is_usual or (slot == of_handler and of_pair in tripped):
                 continue
             self._changed[slot] = circuit
             circuit.streak_ms, circuit.failed_ms = circuit.streak_ms if circuit.streak else now_ms, now_ms

@@ -14,6 +14,7 @@ from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import LimitStored
+from raftsched.state.rules.executions import usual_failures
 from raftsched.state.scheduler import circuits
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.unit.state.support.limits import delete
@@ -130,6 +131,39 @@ def test_a_steady_share_of_failures_costs_no_throughput(node: Node) -> None:
     for _ in range(8):
         fleet.run(1, percent(20))
         assert not fleet.circuits.tripped
+
+
+@pytest.mark.parametrize(("has_breaker", "usual"), [(False, 5), (True, 1)])
+def test_usual_failures_slow_nothing_but_further_ones_do(node: Node, has_breaker: bool, usual: int) -> None:
+    calls = Counter[int]()
+
+    def at_first(one: Attempt) -> bool:
+        calls[one.job] += 1
+        return calls[one.job] <= usual
+
+    if has_breaker:
+        put_breaker(node)
+    retry = {"max_attempts": 20, "initial_backoff_ms": 200, "max_backoff_ms": 200}
+    fleet = Fleet(node, 32, **retry)
+    fleet.run(25, at_first, 500)
+    assert fleet.successes.total() == 32
+    node.create(32, **retry)
+    for _ in range(usual + 5):
+        fleet.run(1, at_first, 250)
+        assert not fleet.circuits.tripped
+    assert fleet.successes.total() == 64
+    node.create(32, **retry)
+    fleet.run(usual + 3, down, 250)
+    assert fleet.circuits.tripped
+
+
+def test_the_retries_after_an_outage_do_not_become_usual(node: Node) -> None:
+    fleet = Fleet(node, 150, max_attempts=9)
+    for seconds, fails in ((3, up), (3, down), (8, up)):
+        fleet.run(seconds, fails, 250)
+    (baseline,) = fleet.circuits.baselines.values()
+    assert baseline.retried >= PER_S
+    assert not usual_failures.of(baseline)
 
 
 @pytest.mark.parametrize(
