@@ -67,6 +67,19 @@ def sorted_order(records: Records) -> Ints:
     return np.lexsort(varying[::-1]) if len(varying) else id_range(0, len(records))
 
 
+def stable_order(values: Ints) -> Ints:
+    """Returns the positions that sort the values. Equal values keep their order.
+
+    NumPy sorts values several times as fast as positions. So each value carries its position, if it has bits to spare.
+    """
+    bits = len(values).bit_length()
+    if len(values) <= FEW_RECORDS or int(np.bitwise_or.reduce(values)) >> (63 - bits):
+        return values.argsort(kind="stable")
+    combined = values << bits | id_range(0, len(values))
+    combined.sort()
+    return combined & (1 << bits) - 1
+
+
 def run_starts(values: Ints) -> Ints:
     """Returns the position at which each run of equal values starts."""
     if len(values) <= 1:
@@ -92,7 +105,7 @@ def is_among(values: Ints, members: Ints) -> Mask:
 
 def last_positions(values: Ints) -> Ints:
     """Returns the position of the last occurrence of each distinct value, in ascending order of value."""
-    order = values.argsort(kind="stable")[::-1]
+    order = stable_order(values)[::-1]
     return order[run_starts(values[order])][::-1]
 
 
@@ -103,7 +116,7 @@ def runs(values: Ints) -> Iterator[tuple[int, int]]:
 
 def positions_by_value(values: Ints) -> Iterator[tuple[int, Ints]]:
     """Yields each distinct value in ascending order, with the positions at which it occurs."""
-    order = values.argsort(kind="stable")
+    order = stable_order(values)
     ordered = values[order]
     for start, stop in runs(ordered):
         yield ordered.item(start), order[start:stop]

@@ -42,6 +42,10 @@ class IdCache:
         slots = ids & (self.size - 1)
         return self._records.take(slots).view(self._dtype), self._ids[slots] == ids
 
+    def has(self, ids: Ints) -> Mask:
+        found: Mask = self._ids[ids & (self.size - 1)] == ids
+        return found
+
     def get_one(self, number: int) -> bytes | None:
         slot = number & (self.size - 1)
         return cast("bytes", self._records.item(slot)) if self._ids.item(slot) == number else None

@@ -468,6 +468,11 @@ class SessionRow:
         """The time at which the session was last renewed."""
         return self.expiry_ms - self.ttl_ms
 
+    def renewed(self, now_ms: int, heartbeat: int) -> "SessionRow":
+        # A fleet sends a thousand heartbeats a second, and `dataclasses.replace` takes twice as long.
+        unchanged = self.ttl_ms, self.opened_ms, self.ended_ms, self.worker, self.queues
+        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, max(self.heartbeat, heartbeat), self.draining)
+
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":
         flags, expiry_ms, ttl_ms, opened_ms, ended_ms, heartbeat = SESSION.unpack_from(value)

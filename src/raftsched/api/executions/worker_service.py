@@ -115,10 +115,13 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             # The session has ended. Block until cancelled: the writer closes the stream after it has notified the
             # worker.
             await asyncio.Event().wait()
-        while (message := await context.read()) is not END_OF_STREAM:
+        # Each lookup in the context passes through two proxies.
+        read = context.read
+        while (message := await read()) is not END_OF_STREAM:
             await stream.handle(message)
 
     async def _write(self, stream: WorkerStream, context: RpcContext) -> None:
+        write = context.write
         while (message := await stream.next_message()) is not None:
-            await context.write(message)
+            await write(message)
             stream.written()

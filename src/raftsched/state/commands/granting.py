@@ -11,7 +11,7 @@ from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
@@ -74,8 +74,11 @@ def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int
 
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     writer, tables = context.writer, context.tables
-    with writer.prefetching("payloads", taken["job"]):
-        payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.packed_jobs())]
+    # In order of key, LMDB's cursor often finds the next row on its current page.
+    order = arrays.stable_order(jobs := taken["job"])
+    with writer.prefetching("payloads", jobs):
+        found = writer.get_each(tables.payloads, arrays.as_keys(jobs[order]))
+    payloads = [found[at] or b"" for at in arrays.stable_order(order).tolist()]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
         key = movable_payloads.key_of(writer, keys.pack_id(taken.ids.item(at)))
         (payloads[at],) = writer.get_all(tables.execution_payloads, [key])

@@ -251,7 +251,7 @@ class _Leasing:
         )
         context.executions.write(leased)
         context.accounts.count_leased(leased)
-        by_block = taken.take(owners.argsort(kind="stable")) if len(blocks) > 1 else taken
+        by_block = taken.take(arrays.stable_order(owners)) if len(blocks) > 1 else taken
         self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
         for block in blocks if self._pooling == command_pb2.POOLING_POOLED else ():
             context.occupancy.note_pooled(block.session, block.token, block.part.stop - block.part.start)
@@ -332,7 +332,7 @@ def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
 
 
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
-    found = context.executions.read(arrays.ints(selected))
+    found = context.executions.read_ready(arrays.ints(selected))
     if np.count_nonzero(is_in(found, LEASE)) < len(found):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found

@@ -264,7 +264,7 @@ def _end_later(context: ApplyContext, session: int, lost: list[LeaseEnded]) -> N
 
 
 def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
-    renewed = replace(row, expiry_ms=context.now_ms + row.ttl_ms, heartbeat=max(row.heartbeat, renewal.sequence))
+    renewed = row.renewed(context.now_ms, renewal.sequence)
     if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)

@@ -60,7 +60,7 @@ def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: i
     if len(handlers) == 1:
         _add(circuits, handlers.item(), 1, ended.first("leased_ms"), ended.first("session"), now_ms)
         return
-    order = handlers.argsort(kind="stable")
+    order = arrays.stable_order(handlers)
     starts = arrays.run_starts(handlers[order])
     firsts, counts = order[starts], arrays.run_lengths(starts, len(order))
     columns = handlers[firsts], counts, np.minimum.reduceat(ended["leased_ms"][order], starts), ended["session"][firsts]

@@ -143,7 +143,7 @@ class Window:
             return {}
         for group in self._paced:
             lane, slot = group.keyless_lane, pair_slot(queue.tenant, group.handler_id)
-            if slot in allowance.limited and lane in queue.open_lanes and not allowance.left(slot):
+            if slot in allowance.limited and queue.is_open(lane) and not allowance.left(slot):
                 self.ready.throttle_lane(queue, lane)
                 self._wait(slot, (self.ready.unthrottle_lane_of, lane | queue.tenant))
         if not self._barred and not queue.throttled_lanes:

@@ -11,7 +11,7 @@ from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
 from raftsched.state.scheduler.cursors import SHARED, Scope
-from raftsched.state.scheduler.lanes import ENTRY, KEY_BITS, Entries
+from raftsched.state.scheduler.lanes import ENTRY, Entries
 from raftsched.state.scheduler.limits import tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.selection import Selection, Taker
@@ -20,7 +20,7 @@ from raftsched.state.scheduler.shares.ledgers import Resource
 from raftsched.state.scheduler.shares.rule import WHOLE
 from raftsched.state.scheduler.shares.tiers import Division
 from raftsched.state.scheduler.source import Source
-from raftsched.state.scheduler.tenant_queues import TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
 
@@ -153,21 +153,26 @@ class Selector:
 
     def _pop(self, found: Candidates, counts: Ints, limits: LimitedLanes) -> tuple[Ints, list[tuple[Division, Ints]]]:
         """Moves executions from the lanes to the selection. Returns the counts that keys allow, and their division."""
-        allowance, (served,) = self._allowance, counts.nonzero()
-        popped: list[Entries] = []
-        columns = found.id_at[served], found.window_at[served], found.tenant_at[served], counts[served]
-        for at, window, tenant, count in zip(*[column.tolist() for column in columns], strict=True):
-            ready, lane = found.windows[window].ready, found.lane_ids[at]
-            queue, group = found.tenants[tenant], ready.groups[lane >> KEY_BITS]
-            probe = b""
-            if count == 1 and allowance.circuits:
-                probe = breaker_probes.choose(allowance, ready.queue, queue.tenant, group.handler_id, queue.lanes[lane])
-            popped.append(ready.remove(queue.tenant, lane, probe) if probe else ready.pop(queue, group, lane, count))
+        (served,), popped = counts.nonzero(), list[Entries]()
+        for start, stop in arrays.runs(found.window_at[served]):
+            own, ready = served[start:stop], found.windows[found.window_at[served[start]]].ready
+            lanes = [*map(found.lane_ids.__getitem__, found.id_at[own].tolist())]
+            queues = map(found.tenants.__getitem__, found.tenant_at[own].tolist())
+            groups = map({group.keyless_lane: group for group in ready.groups.values()}.__getitem__, lanes)
+            pop = partial(self._pop_or_probe, ready) if self._allowance.circuits else ready.pop
+            popped += map(pop, queues, groups, lanes, counts[own].tolist())
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:
             return self._fit_keys(found, entries, owners, limits)
         self._keep(found, entries, owners, limits)
         return counts, []
+
+    def _pop_or_probe(self, ready: TenantQueues, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
+        """Like `ready.pop`, but an open circuit breaker may choose another execution than the oldest."""
+        place = ready.queue, queue.tenant, group.handler_id
+        if count == 1 and (probe := breaker_probes.choose(self._allowance, *place, queue.lanes[lane])):
+            return ready.remove(queue.tenant, lane, probe)
+        return ready.pop(queue, group, lane, count)
 
     def _keep(self, found: Candidates, entries: Records, owners: Ints, limits: LimitedLanes) -> None:
         """Adds entries to the selection, and subtracts them from their limits. `owners` has the lane of each."""

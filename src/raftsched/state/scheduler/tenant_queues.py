@@ -60,22 +60,28 @@ class TenantQueue:
     Invariant: no field, and no field of a LaneGroup, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
     """
 
-    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant", "throttled_lanes")
+    __slots__ = ("is_throttled", "lanes", "open_counts", "open_size", "tenant", "throttled_lanes")
 
     def __init__(self, tenant: int) -> None:
         self.tenant = tenant
         # By lane id. No lane is empty.
         self.lanes: dict[int, Entries] = {}
-        self.open_lanes = Ring()
-        # The other lanes; None if there is none.
+        # The number of open lanes, and the ids of the others; None if there is none.
+        self.open_size = 0
         self.throttled_lanes: Ring | None = None
         # The number of executions in the open lanes, by lane group. Holds no zeros. None until it is first needed.
         self.open_counts: dict[LaneGroup, int] | None = None
         self.is_throttled = False
 
+    def is_open(self, lane: int) -> bool:
+        return lane in self.lanes and lane not in (self.throttled_lanes or ())
+
     def has_open(self, group_id: int) -> bool:
         """Whether a lane of this lane group is open."""
-        return self.open_lanes.size > 0 and self.open_lanes.after((group_id << KEY_BITS) - 1) >> KEY_BITS == group_id
+        return self.is_open(group_id << KEY_BITS)
+
+    def untrack(self) -> None:
+        untrack(self, self.lanes)
 
 
 class TenantQueues:
@@ -83,6 +89,8 @@ class TenantQueues:
 
     The core thread changes it. Other threads may read tenants, lane groups and lanes, but iterate only over copies.
     """
+
+    _tenant_type = TenantQueue
 
     def __init__(self, queue: int, new_group: Callable[[int], LaneGroup], full: set[tuple[TenantQueue, int]]) -> None:
         self.queue = queue
@@ -165,10 +173,10 @@ class TenantQueues:
         return group
 
     def _add_tenant(self, tenant: int) -> TenantQueue:
-        queue = self.tenants[tenant] = TenantQueue(tenant)
+        queue = self.tenants[tenant] = self._tenant_type(tenant)
         if len(self.tenants) > MOST_TRACKED:
-            untrack(self.tenants, queue, queue.lanes)
-            queue.open_lanes.untrack()
+            untrack(self.tenants)
+            queue.untrack()
         return queue
 
     def pop(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
@@ -196,7 +204,7 @@ class TenantQueues:
         queue.lanes[lane], removed = lanes.without(queue.lanes[lane], unwanted)
         group, count = self.groups[lane >> KEY_BITS], len(removed) // ENTRY_BYTES
         group.count -= count
-        if lane in queue.open_lanes:
+        if queue.is_open(lane):
             self._count_open(queue, group, -count)
         else:
             group.throttled_count -= count
@@ -225,20 +233,20 @@ class TenantQueues:
         self.throttled_groups.discard(group)
         self._foreign.clear()
 
-    def _open(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
-        if not queue.open_lanes.size and not queue.is_throttled:
+    def _open(self, queue: TenantQueue, group: LaneGroup, _lane: int, /) -> None:
+        if not queue.open_size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
-        queue.open_lanes.add(lane)
+        queue.open_size += 1
         if len(group.unsorted_tenants) < MOST_ON_DEMAND:
             group.unsorted_tenants.add(queue.tenant)
         elif queue.tenant not in group.unsorted_tenants and queue.tenant not in group.tenants:
             group.tenants.add(queue.tenant)
 
     def _close(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
-        queue.open_lanes.remove(lane)
+        queue.open_size -= 1
         if group.tenants.size and not queue.has_open(lane >> KEY_BITS) and queue.tenant in group.tenants:
             group.tenants.remove(queue.tenant)
-        if not queue.open_lanes.size and not queue.is_throttled:
+        if not queue.open_size and not queue.is_throttled:
             self.open_tenants.remove(queue.tenant)
 
     # --- throttling ---
@@ -252,13 +260,13 @@ class TenantQueues:
     def _open_counts(self, queue: TenantQueue) -> dict[LaneGroup, int]:
         if queue.open_counts is None:
             queue.open_counts = {}
-            for lane in queue.open_lanes.members():
+            for lane in filter(queue.is_open, queue.lanes):
                 add_count(queue.open_counts, self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES)
         return queue.open_counts
 
     def throttle_tenant(self, queue: TenantQueue) -> None:
         queue.is_throttled = True
-        if queue.open_lanes.size:
+        if queue.open_size:
             self.open_tenants.remove(queue.tenant)
         for group, count in self._open_counts(queue).items():
             group.throttled_count += count
@@ -267,7 +275,7 @@ class TenantQueues:
         if (queue := self.tenants.get(tenant)) is None or not queue.is_throttled:
             return
         queue.is_throttled = False
-        if queue.open_lanes.size:
+        if queue.open_size:
             self.open_tenants.add(tenant)
         for group, count in self._open_counts(queue).items():
             group.throttled_count -= count

@@ -163,6 +163,12 @@ class ExecutionBlock:
         """Returns the executions at these positions of `ids`."""
         return self._decoded.take(positions)
 
+    def executions_without_tail(self) -> ExecutionBatch:
+        """Returns the executions whose records are their whole rows."""
+        with_tails = arrays.unpack(self.value[self._tails_at : self._extras_at])
+        found = self._without_tails
+        return found.where(~arrays.is_among(self.ids, with_tails)) if self._tail_count else found
+
     @cached_property
     def _without_tails(self) -> ExecutionBatch:
         value = self.value

@@ -63,6 +63,14 @@ class ExecutionCache:
         if (size := min(1 << (ids + ids // 8).bit_length(), MOST_SLOTS)) > self._records.size:
             self._records.resize(size)
 
+    @property
+    def holds_backlog(self) -> bool:
+        """Whether there is room for the whole backlog."""
+        return self._id_spread <= self._records.size
+
+    def missing(self, ids: Ints) -> Ints:
+        return ids[~self._records.has(ids)]
+
     def row(self, execution: int) -> bytes | None:
         record = self._records.get_one(execution)
         return record and record + self._tails.get(execution, b"")

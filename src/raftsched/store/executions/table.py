@@ -137,7 +137,7 @@ def in_order(parts: Sequence[ExecutionBatch], ids: Ints) -> tuple[ExecutionBatch
     found = ExecutionBatch.joined(parts)
     if not found or found.ids.tobytes() == ids.tobytes():
         return found, np.full(len(ids), bool(found))
-    order = found.ids.argsort(kind="stable")
+    order = arrays.stable_order(found.ids)
     positions = order.take(found.ids[order].searchsorted(ids), mode="clip")
     exists = found.ids[positions] == ids
     return found.take(positions[exists]), exists

@@ -10,14 +10,16 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import BlockWriter
 from raftsched.store.executions.cache import ExecutionCache
-from raftsched.store.executions.pointers import FEWEST_ENTRIES, Pointers
+from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
 from raftsched.store.executions.repacking import Repacker
 from raftsched.store.executions.table import ExecutionReader, count_removed, in_order
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
-_SUCCEEDED = int(ExecutionState.SUCCEEDED)
+_PENDING, _SUCCEEDED = int(ExecutionState.PENDING), int(ExecutionState.SUCCEEDED)
+# `read_ready` caches one block for this many executions, so its work grows only with the size of the lease.
+_IDS_PER_BLOCK = 32
 
 
 class Events(Protocol):
@@ -74,6 +76,21 @@ class Executions(ExecutionReader):
             others = arrays.ints([at for at, key in enumerate(stored.execution_keys()) if key not in staged])
             parts = [stored.take(others), _batch_of(staged)]
         return (cached, is_cached) if len(parts) == 1 else in_order(parts, ids)
+
+    def read_ready(self, ids: Ints) -> ExecutionBatch:
+        """Like `read`, for a lease. If executions are not cached, it also caches those that became ready with them.
+
+        After a restart, fair leases would otherwise decode each block hundreds of times, for one execution each.
+        """
+        if len(missing := self.cache.missing(ids)) and self.cache.holds_backlog:
+            numbers, counts = arrays.value_counts(self._pointers.get_many(missing) >> STATUS_BITS)
+            wanted = [*filter(None, numbers[arrays.stable_order(-counts)[: 1 + len(ids) // _IDS_PER_BLOCK]].tolist())]
+            parts = [self._blocks.get(number).executions_without_tail() for number in wanted]
+            found = ExecutionBatch.joined(parts)
+            pointers = arrays.ints(wanted).repeat([*map(len, parts)]) << STATUS_BITS | _PENDING
+            if found:
+                self.cache.put(found.where(self._pointers.get_many(found.ids) == pointers))
+        return self.read(ids)
 
     def _staged(self, execution_key: bytes) -> bytes | None:
         return self._changed.get(execution_key) or self._added.get(execution_key)

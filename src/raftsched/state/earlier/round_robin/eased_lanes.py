@@ -82,7 +82,7 @@ class EasedLanes:
         if latest := self._opened.get(queue.tenant):
             start, opened = latest
             is_ahead = position == start or order_after(start, position) < order_after(start, opened)
-            if is_ahead and opened in queue.open_lanes and self._ready.groups[opened >> KEY_BITS] not in self._barred:
+            if is_ahead and queue.is_open(opened) and self._ready.groups[opened >> KEY_BITS] not in self._barred:
                 return
         if (lane := self._next_available(queue, position)) is None:
             self._tenants.remove(queue.tenant)

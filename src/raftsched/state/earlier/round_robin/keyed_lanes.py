@@ -23,7 +23,31 @@ MOST_OPEN_SHARERS = 4
 ByKey = dict[int, set[tuple["KeyedTenantQueues", int]]]
 
 
+class KeyedTenantQueue(TenantQueue):
+    """Also keeps its open lanes in order, because they take turns."""
+
+    __slots__ = ("open_lanes",)
+
+    def __init__(self, tenant: int) -> None:
+        super().__init__(tenant)
+        self.open_lanes = Ring()
+
+    def has_open(self, group_id: int) -> bool:
+        return self.open_lanes.size > 0 and self.open_lanes.after((group_id << KEY_BITS) - 1) >> KEY_BITS == group_id
+
+    def untrack(self) -> None:
+        super().untrack()
+        self.open_lanes.untrack()
+
+
+def open_lanes(queue: TenantQueue) -> Ring:
+    assert isinstance(queue, KeyedTenantQueue)
+    return queue.open_lanes
+
+
 class KeyedTenantQueues(TenantQueues):
+    _tenant_type = KeyedTenantQueue
+
     def __init__(
         self,
         queue: int,
@@ -81,6 +105,14 @@ class KeyedTenantQueues(TenantQueues):
         elif sharers > MOST_OPEN_SHARERS:
             self.throttle_lane(queue, lane)
             self._ease(lane)
+
+    def _open(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
+        open_lanes(queue).add(lane)
+        super()._open(queue, group, lane)
+
+    def _close(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
+        open_lanes(queue).remove(lane)
+        super()._close(queue, group, lane)
 
     def _drop(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
         super()._drop(queue, group, lane)

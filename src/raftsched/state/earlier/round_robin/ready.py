@@ -47,7 +47,7 @@ class RoundRobinReadyQueue(ReadyQueue):
         super()._throttle_empty(ready, runs)
         limits = self._stats.limits
         for tenant, lane in zip(runs.tenants, runs.lane_ids(), strict=True) if limits.key_buckets.empty else ():
-            if self._await_token(ready, lane) and lane in ready.tenants[tenant].open_lanes:
+            if self._await_token(ready, lane) and ready.tenants[tenant].is_open(lane):
                 ready.throttle_lane(ready.tenants[tenant], lane)
 
     def _await_token(self, ready: TenantQueues, lane: int) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
 
 from raftsched.state.earlier.round_robin.eased_lanes import EasedLanes
-from raftsched.state.earlier.round_robin.keyed_lanes import KeyedTenantQueues
+from raftsched.state.earlier.round_robin.keyed_lanes import KeyedTenantQueues, open_lanes
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
 from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
@@ -175,9 +175,9 @@ class Turns:
         while True:
             if self._eased:
                 self._eased.open_next(queue, lane)
-            if not queue.open_lanes.size:
+            if not queue.open_size:
                 break
-            position, lane = lane, queue.open_lanes.after(lane)
+            position, lane = lane, open_lanes(queue).after(lane)
             if (group := ready.groups[lane >> KEY_BITS]) in self._barred:
                 # Lanes are sorted by lane group, so this jumps to the next lane group that is not barred. Once the
                 # search has wrapped around twice, it has tried every lane.

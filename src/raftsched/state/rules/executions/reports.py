@@ -45,7 +45,7 @@ def match(
     tokens = arrays.unpack(
         b"".join([keys.pack_id(one.token) * (len(one.executions) // keys.ID_BYTES) for one in blocks])
     )
-    order = ids.argsort(kind="stable")
+    order = arrays.stable_order(ids)
     found, exists = context.executions.find(ids[order])
     positions = order[exists]
     has_token = found["token"] == tokens[positions]

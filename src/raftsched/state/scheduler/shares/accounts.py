@@ -22,6 +22,7 @@ from raftsched.model.limits import HOUR_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.shares import ledgers
+from raftsched.state.scheduler.shares.by_account import ByAccount
 from raftsched.state.scheduler.shares.ledgers import RESOURCE_MASK, Resource
 from raftsched.state.scheduler.shares.sorted_table import SortedTable
 from raftsched.state.scheduler.shares.worker_pools import WorkerPools
@@ -43,7 +44,7 @@ _MOST_SAMPLES = 3
 MAX_ACCOUNTS = 65_536
 # Contention is over once no lease has had to choose for this long, and one finds no backlog.
 QUIET_MS = 10_000
-# Unused keys of held executions are dropped when fewer than one in this many is in use.
+# The counts of held executions may have this many keys for each that is in use, and one more for each account.
 _SPARSE = 4
 
 
@@ -102,11 +103,11 @@ class Accounts:
 
     def hold(self, paths: Ints, leased: Ints | int, running: Ints | int = 0) -> None:
         """Adds to the results of `held`, for each column of `paths`."""
-        changes = np.empty((paths.shape[1], 2), np.int64)
-        changes[:, 0], changes[:, 1] = leased, running
-        by_key = _ByKey(paths)
+        by_key = ByAccount(paths)
         positions = self._held.include(by_key.keys)
-        self._held.rows[positions] += by_key.sums(changes)
+        for column, change in zip(self._held.rows.T, (leased, running), strict=True):
+            if np.count_nonzero(change):
+                column[positions] += by_key.sums(np.full(paths.shape[1], change, np.int64))
 
     def open(self, keys: Ints) -> Ints:
         """Returns the positions in `table` of accounts that the caller will change. It must give each a weight."""
@@ -175,29 +176,29 @@ class Accounts:
                 used_ms = np.where(self.pools.prefetches(ended["session"]), run_ms, used_ms)
             has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
             used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
-            self._settle(_ByKey(self._paths(resource, ended)), is_running, has_run, used)
+            self._settle(ByAccount(self._paths(resource, ended)), is_running, has_run, used)
         self._shrink_held()
 
     def _shrink_held(self) -> None:
         """Drops unused keys once they are most. An idle cluster also stops counting for limits."""
-        if _SPARSE * np.count_nonzero(self._held.rows[:, 0]) < len(self._held):
+        if _SPARSE * np.count_nonzero(self._held.rows[:, 0]) + len(self.table) < len(self._held):
             self._held.remove(self._held.rows[:, 0] == 0)
         if not (self._held or self.table):
             self._counted &= {Resource.WORKER_POOL}
 
-    def _settle(self, by_key: "_ByKey", is_running: Ints, has_run: Ints, used: Ints) -> None:
-        counts, samples, total = by_key.counts(), by_key.sums(has_run), by_key.sums(used)
+    def _settle(self, by_key: ByAccount, is_running: Ints, has_run: Ints, used: Ints) -> None:
+        counts, samples, total = by_key.sums(np.ones_like(used)), by_key.sums(has_run), by_key.sums(used)
         positions = self._held.find(by_key.keys)
-        self._held.rows[positions, 0] = held = self._held.rows[positions, 0] - counts
-        self._held.rows[positions, 1] -= by_key.sums(is_running)
+        leased, running = self._held.rows.T
+        leased[positions] = held = leased[positions] - counts
+        running[positions] -= by_key.sums(is_running)
         positions = self.table.find(by_key.keys)
         found = self.table.rows.take(positions, axis=0)
         cost, known = found[:, COST], found[:, SAMPLES]
         new_cost = np.where(samples, (cost * known + total) // np.maximum(known + samples, 1), cost)
         # Each execution that a lane holds has been charged the lane's COST, there and in all accounts above.
-        is_lane = (by_key.tiers() == ledgers.LANE) & (positions != 0)
-        corrections = np.zeros(len(used), np.int64)
-        corrections[by_key.examples()[is_lane]] = (total + held * new_cost - (held + counts) * cost)[is_lane]
+        (lanes, examples), corrections = by_key.lanes(), np.zeros_like(used)
+        corrections[examples] = ((total + held * new_cost - (held + counts) * cost) * (positions != 0))[lanes]
         found[:, USED] += by_key.sums(corrections) // np.maximum(found[:, WEIGHT], 1)
         found[:, PEAK] = np.maximum(found[:, PEAK] - total // (8 * (held + counts)), by_key.maxima(used))
         found[:, COST], found[:, SAMPLES] = new_cost, np.minimum(known + samples, _MOST_SAMPLES)
@@ -235,42 +236,15 @@ class Accounts:
         sizes = self.table.keys.searchsorted(numbers << ROW_BITS | (1 << ROW_BITS) - 1, "right") - starts
         stops = sizes.cumsum()
         positions = arrays.id_range(0, int(sizes.sum())) + (starts + sizes - stops).repeat(sizes)
-        packed = arrays.pack(np.column_stack((self.table.keys[positions], self.table.rows.take(positions, axis=0))))
+        records = np.empty((len(positions), 1 + COLUMNS), arrays.STORED_INT)
+        records[:, 0], records[:, 1:] = self.table.keys[positions], self.table.rows.take(positions, axis=0)
+        packed = records.tobytes()
         offsets = (stops * (1 + COLUMNS) * arrays.STORED_INT.itemsize).tolist()
         values = [packed[start:stop] for start, stop in zip([0, *offsets], offsets, strict=False)]
         writer, table = self._writer, self._writer.tables.share_accounts
         with writer.uncounted():
             writer.put_many_noted(table, [*compress(arrays.as_keys(numbers), values)], filter(None, values))
             writer.delete_many(table, [key for key, _ in writer.get_many(table, arrays.as_keys(numbers[sizes == 0]))])
-
-
-class _ByKey:
-    """Groups the columns of `ledgers.paths`. Arguments have an item for each column, and results one for each key."""
-
-    def __init__(self, paths: Ints) -> None:
-        # Nothing that is stored depends on the order of equal keys, so the faster, unstable sort will do.
-        self._order: Ints = paths.ravel().argsort()
-        self._width: int = paths.shape[1]
-        ordered = paths.ravel()[self._order]
-        self._starts = arrays.run_starts(ordered)
-        self._columns: Ints = self._order % self._width
-        self.keys = ordered[self._starts]
-
-    def counts(self) -> Ints:
-        return arrays.run_lengths(self._starts, len(self._order))
-
-    def sums(self, values: Ints) -> Ints:
-        return np.add.reduceat(values.take(self._columns, axis=0), self._starts)
-
-    def maxima(self, values: Ints) -> Ints:
-        return np.maximum.reduceat(values[self._columns], self._starts)
-
-    def tiers(self) -> Ints:
-        return self._order[self._starts] // self._width
-
-    def examples(self) -> Ints:
-        """Returns any one of the columns that have the key."""
-        return self._columns.take(self._starts)
 
 
 def _as_running(handlers: Iterable[key_holders.StoppingHandler]) -> ExecutionBatch:

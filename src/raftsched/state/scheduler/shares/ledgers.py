@@ -13,7 +13,7 @@ from raftsched.store.arrays import Ints
 
 RESOURCE_MASK = 7
 # The rows of the result of `paths`.
-ROOT, QUEUE, PRIORITY, TENANT, LANE, HANDLER = range(6)
+HANDLER, ROOT, QUEUE, PRIORITY, TENANT, LANE = range(6)
 
 
 class Resource(IntEnum):
@@ -49,7 +49,7 @@ def handler_keys(ledgers: Ints, lanes: Ints) -> Ints:
 
 def paths(ledgers: Ints, queues: Ints, ranks: Ints, tenants: Ints, lanes: Ints) -> Ints:
     """Returns the keys of all accounts that some executions count in, with a column for each execution."""
-    found = np.empty((HANDLER + 1, len(ledgers)), np.int64)
+    found = np.empty((LANE + 1, len(ledgers)), np.int64)
     found[ROOT], found[HANDLER] = ledgers, handler_keys(ledgers, lanes)
     for tier, ids in enumerate((queues, ranks, tenants, lanes), QUEUE):
         found[tier] = hashed(found[tier - 1]) + ids

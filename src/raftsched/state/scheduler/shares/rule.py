@@ -10,6 +10,7 @@ from raftsched.store.arrays import Ints, Mask
 # Fractions of a slot are counted in these parts.
 WHOLE = 1 << 10
 _KEY_BITS = 62
+_NEVER = 1 << _KEY_BITS
 
 
 class Members(NamedTuple):
@@ -46,19 +47,20 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
     """
     most = np.minimum(members.supply, wanted[members.parent])
     starts = arrays.run_starts(members.parent)
-    if not np.count_nonzero(np.add.reduceat(most, starts) > wanted):
+    is_open = (np.add.reduceat(most, starts) > wanted)[members.parent]
+    if not np.count_nonzero(is_open):
         return most
     shares = _shares(members, starts, wanted, slots_per_lease)
     may_prefetch = ~members.may_be_long & (members.running * WHOLE < shares) & (slots_per_lease < WHOLE)
-    weights = np.add.reduceat(members.weight, starts)[members.parent]
-    bids = np.minimum(most, 2 * wanted[members.parent] * members.weight // weights + 2)
-    counts = _winners(members, shares, may_prefetch, bids, wanted)
-    while np.count_nonzero(wants_more := (counts == bids) & (bids < most)):
+    per_weight = 2 * WHOLE * wanted // np.add.reduceat(members.weight, starts)
+    bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2)
+    counts = np.where(is_open, bids, most)
+    while np.count_nonzero(is_open):
+        counts = np.where(is_open, _winners(members, shares, may_prefetch, counts * is_open, wanted), counts)
         # A bid that has lost cannot win against more bids, and parents without new bids are settled.
+        wants_more = (counts == bids) & (bids < most)
         is_open = np.logical_or.reduceat(wants_more, starts)[members.parent]
-        bids = np.where(wants_more, np.minimum(most, 8 * bids), bids)
-        again = _winners(members, shares, may_prefetch, np.where(wants_more, bids, counts) * is_open, wanted)
-        counts = np.where(is_open, again, counts)
+        counts[wants_more] = bids[wants_more] = np.minimum(most, 8 * bids)[wants_more]
     return counts
 
 
@@ -78,25 +80,38 @@ def _shares(members: Members, starts: Ints, wanted: Ints, slots_per_lease: int) 
 def _winners(members: Members, shares: Ints, may_prefetch: Mask, bids: Ints, wanted: Ints) -> Ints:
     """Returns how many of each member's first `bids` are among the best of its parent."""
     owner = arrays.id_range(0, len(bids)).repeat(bids)
-    positions = arrays.id_range(0, len(owner))
-    number = positions - (bids.cumsum() - bids)[owner]
-    parent, weight, share = members.parent[owner], members.weight[owner], shares[owner]
+    number = arrays.id_range(0, len(owner)) - (bids.cumsum() - bids)[owner]
     # Bids are ordered by *stage*, and then by time. The stage grows with the slots that a member would hold for its
     # weight. It also grows where the whole slots of the share end, and where the fraction ends. Prefetched executions
     # all stay in the stage of the fraction.
-    held = members.held[owner] + number
-    is_prefetched = may_prefetch[owner]
-    held = np.where(is_prefetched, np.minimum(held, share // WHOLE), held)
-    stage = held // weight + (held * WHOLE + WHOLE > share) + ((held * WHOLE >= share) & ~is_prefetched)
-    time = members.used[owner] + number * members.step[owner]
-    order = ordered(parent * (stage.max() + 1) + stage, time)
-    has_won = positions < (parent.searchsorted(arrays.id_range(0, len(wanted))) + wanted)[parent]
-    return arrays.ints(np.bincount(owner[order[has_won]], minlength=len(bids)))
+    whole, parent = shares // WHOLE, members.parent[owner]
+    held = np.minimum(members.held[owner] + number, np.where(may_prefetch, whole, _NEVER)[owner])
+    stage = held // members.weight[owner] if np.count_nonzero(members.weight > 1) else held
+    stage = stage + (held >= whole[owner]) + (held >= np.where(may_prefetch, _NEVER, -(-shares // WHOLE))[owner])
+    keys = _combined(parent * (stage.max() + 1) + stage, members.used[owner] + number * members.step[owner])
+    return arrays.ints(np.bincount(owner[_is_among_lowest(keys, parent, wanted)], minlength=len(bids)))
+
+
+def _is_among_lowest(keys: Ints, parent: Ints, wanted: Ints) -> Mask:
+    """Flags the `wanted` lowest keys of each parent, and the earlier ones in a tie. A later parent has higher keys."""
+    bounds, ascending = parent.searchsorted(arrays.id_range(0, len(wanted) + 1)), np.sort(keys)
+    stops = np.minimum(bounds[:-1] + wanted, bounds[1:])
+    highest = ascending[stops - 1]
+    found: Mask = keys < (threshold := highest[parent])
+    (tied,) = (keys == threshold).nonzero()
+    places = stops - ascending.searchsorted(highest) + tied.searchsorted(bounds[:-1])
+    found[tied] = arrays.id_range(0, len(tied)) < places[parent[tied]]
+    return found
 
 
 def ordered(major: Ints, minor: Ints) -> Ints:
-    """Returns the stable order by two non-negative keys. One combined key sorts many times faster, if it fits."""
+    """Returns the stable order by two non-negative keys."""
+    return arrays.stable_order(_combined(major, minor))
+
+
+def _combined(major: Ints, minor: Ints) -> Ints:
+    """Returns one key that sorts like two non-negative keys."""
     minor_bits = int(minor.max()).bit_length()
     if int(major.max()).bit_length() + minor_bits > _KEY_BITS:
-        return arrays.ints(np.lexsort((minor, major)))
-    return (major << minor_bits | minor).argsort(kind="stable")
+        minor, minor_bits = np.sort(minor).searchsorted(minor), len(minor).bit_length()
+    return major << minor_bits | minor

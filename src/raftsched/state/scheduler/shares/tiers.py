@@ -211,7 +211,7 @@ class Division:
         """Writes back the accounts of these lanes, and of everything above them."""
         table, priority = self._accounts.table, self._priority[served]
         ledger = self._ledger[priority]
-        _, examples = np.unique(self._handler_keys[served], return_index=True)
+        examples = arrays.last_positions(self._handler[served])
         handler_keys = self._handler_keys[served[examples]]
         parts = [(handler_keys, table.get(handler_keys), ledger[examples])]
         for all_keys, all_rows, positions in (

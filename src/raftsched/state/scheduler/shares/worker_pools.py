@@ -62,7 +62,10 @@ class WorkerPools:
         return self._pools[session] + bool(separate and handlers.names and separate.handlers.has_all(handlers.names))
 
     def of_executions(self, sessions: Ints, profiles: ProfileColumns) -> Ints:
-        pools = arrays.ints([*map(self._pools.__getitem__, sessions.tolist())])
+        if len(self._members) == 1:
+            pools = arrays.ints([*self._members]).repeat(len(sessions))
+        else:
+            pools = arrays.ints([*map(self._pools.__getitem__, sessions.tolist())])
         for _, own in arrays.positions_by_value(pools) if self._occupancy.slot_pools else ():
             if separate := self._occupancy.slot_pools.get(sessions.item(own[0])):
                 pools[own] += _is_among(profiles.take(own), separate.handlers)
