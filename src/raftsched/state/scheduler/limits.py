@@ -254,7 +254,7 @@ class Limits:
         """Returns those `wanted` slots of circuits that cover any of the profiles, with the profiles' positions."""
         handlers, tenants = profiles["handler"], profiles["tenant"]
         columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
-        found = [(slot, column == slot) for column in columns for slot in sorted(wanted.keys() & column.tolist())]
+        found = [(slot, one == slot) for one in columns for slot in arrays.distinct(one).tolist() if slot in wanted]
         # A pair's slot needs 65 bits, so its complement is compared instead.
         pairs = (handlers << 32 | tenants).view("u8")
         found += [

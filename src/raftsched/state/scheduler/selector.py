@@ -90,7 +90,7 @@ class Selector:
         slots = None
         if self._is_lone_lane(windows):
             granted = np.minimum(granted, wanted)
-        elif granted.sum() > wanted:
+        elif granted.sum() > wanted - (self._prefetch if self._accounts.table else 0):
             slots = self._division_of_slots(wanted, limit)
             queues, ranks = np.array([(window.ready.queue, window.rank) for window in windows], np.int64).T
             granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, granted, arrays.ints([wanted]))
@@ -167,7 +167,9 @@ class Selector:
         self._keep(found, entries, owners, limits)
         return counts, []
 
-    def _pop_or_probe(self, ready: TenantQueues, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
+    def _pop_or_probe(
+        self, ready: TenantQueues, queue: TenantQueue, group: LaneGroup, lane: int, count: int
+    ) -> Entries:
         """Like `ready.pop`, but an open circuit breaker may choose another execution than the oldest."""
         place = ready.queue, queue.tenant, group.handler_id
         if count == 1 and (probe := breaker_probes.choose(self._allowance, *place, queue.lanes[lane])):

@@ -52,12 +52,14 @@ def test_prefetch_gives_jobs_of_unknown_length_no_more_than_their_slots(node: No
 
 
 @pytest.mark.parametrize("settings", [{"handler": "limited"}, {"concurrency_key": "k", "concurrency_limit": 2}])
-def test_long_jobs_do_not_fill_the_prefetch_that_limited_ones_leave(node: Node, settings: dict[str, Any]) -> None:
+@pytest.mark.parametrize(("backlog", "prefetch"), [(100, 4), (100, 20), (15, 20)])
+def test_long_jobs_do_not_fill_the_prefetch_that_limited_ones_leave(
+    node: Node, settings: dict[str, Any], backlog: int, prefetch: int
+) -> None:
     put(node, LIMIT_SCOPE_HANDLER, "limited", concurrency=2)
-    add_backlog(node, "long", 100, 3_000)
+    add_backlog(node, "long", backlog, 3_000, handler="export")
     add_backlog(node, "short", 200, 200, priority=9, **settings)
-    (worker := Worker(node, 4, prefetch=4)).run(9_000)
-    assert worker.run(6_000) == {"long": 2, "short": 2}
+    assert Worker(node, 4, prefetch=prefetch).run(9_000) == {"long": 2, "short": 2}
 
 
 def test_a_weight_holds_among_more_tenants_than_a_lease_compares(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,6 +82,14 @@ def test_lower_priorities_share_the_tenth_of_one_that_runs_out(node: Node) -> No
         node.create(180, priority=priority)
     node.fire()
     assert Counter(settings_of(node, node.lease(node.open_session(), 205), "priority")) == {9: 180, 5: 10 + 5, 1: 10}
+
+
+def test_the_highest_weight_passes_down_as_priorities_run_out(node: Node) -> None:
+    for priority in range(10):
+        node.create(30 if priority < 2 else 2, priority=priority)
+    node.fire()
+    leased = Counter(settings_of(node, node.lease(node.open_session(), 36), "priority"))
+    assert leased == dict.fromkeys(range(2, 10), 2) | {1: 18, 0: 2}
 
 
 def test_weights_hold_however_the_slots_are_leased(node: Node) -> None:

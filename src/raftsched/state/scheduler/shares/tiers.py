@@ -92,6 +92,36 @@ class _Tier:
         return self.clocks + arrays.ints(np.maximum(np.minimum.reduceat(lead, starts), least))
 
 
+class _Priorities(_Tier):
+    """The tier whose weights depend on which member is the highest with executions."""
+
+    def divide_by_rank(self, supply: Ints, wanted: Ints, slots_per_lease: int) -> Ints:
+        """Divides in steps. If a queue's highest priority runs out, the next one takes its weight for the rest."""
+        starts, parent, held = self.starts, self.parent, self.held
+        counts, highest, longest = np.zeros_like(supply), starts, np.maximum.reduceat(self.cost, starts)[parent]
+        lower, goes_on = arrays.run_lengths(starts, len(supply)) - 1, np.ones(len(starts), np.bool_)
+        while np.count_nonzero(goes_on):
+            self.weight[highest[goes_on]] = np.maximum(HIGHEST_WEIGHT * lower[goes_on], 1)
+            # The highest priority has its nine tenths before the others' tenth, and not after it.
+            self.head_start = longest - longest // self.weight
+            won = self.divide(supply, wanted, slots_per_lease)
+            tenths = won[highest] // HIGHEST_WEIGHT
+            goes_on = (won[highest] == supply[highest]) & (lower > 1) & (won[highest] + tenths < wanted)
+            if np.count_nonzero(goes_on):
+                is_lower = (self.weight == 1) & goes_on[parent]
+                won = np.where(is_lower, self.divide(supply * is_lower, tenths * goes_on, slots_per_lease), won)
+                supply, wanted = supply - won, wanted - np.add.reduceat(won, starts)
+                lower = np.add.reduceat(np.sign(supply), starts) - 1
+                highest = np.minimum.reduceat(
+                    np.where(supply, arrays.id_range(0, len(supply)), len(supply) - 1), starts
+                )
+            counts += won
+            self.held, self.lead = held + counts, self.lead + won * (self.cost // self.weight)
+        # `advance` will charge everything by the final weights, so the difference to the earlier ones is kept.
+        self.held, self.lead = held, self.lead - counts * (self.cost // self.weight)
+        return counts
+
+
 class Division:
     """One division of the resources of one or more ledgers: call `among_priorities`, `among_lanes` and `charge`.
 
@@ -107,29 +137,16 @@ class Division:
     def among_priorities(self, ledger: Ints, queue: Ints, rank: Ints, supply: Ints, wanted: Ints) -> Ints:
         """Divides what is `wanted` of each ledger. The other arguments, and the result, have an item for each priority.
 
-        `ledger` has positions. The result may add up to less if a queue's highest priority runs out, because that
-        changes the weights. The caller then divides the rest anew.
+        `ledger` has positions.
         """
         firsts, parent = runs_of(ledger << 32 | queue)
         self._ledger = ledger
         self._queues = _Tier(self._accounts, self._ledger_keys, self._roots[:, CLOCK], ledger[firsts], queue[firsts])
-        self._priorities = tier = _Tier(self._accounts, self._queues.keys, self._queues.rows[:, CLOCK], parent, rank)
+        self._priorities = _Priorities(self._accounts, self._queues.keys, self._queues.rows[:, CLOCK], parent, rank)
         wanted = self._queues.divide(np.add.reduceat(supply, firsts), wanted, self._slots_per_lease)
         if len(firsts) == len(rank):
             return wanted
-        lower = arrays.run_lengths(firsts, len(rank)) - 1
-        tier.weight[firsts] = np.maximum(HIGHEST_WEIGHT * lower, 1)
-        # The highest priority has its nine tenths before the others' tenth, and not after it.
-        longest = np.maximum.reduceat(tier.cost, firsts)[parent]
-        tier.head_start = longest - longest // tier.weight
-        counts = tier.divide(supply, wanted, self._slots_per_lease)
-        if np.count_nonzero(runs_out := (counts[firsts] == supply[firsts]) & (lower > 1)):
-            highest = counts * (tier.weight > 1)
-            rest = wanted - counts[firsts]
-            rest = np.minimum(rest, counts[firsts] // HIGHEST_WEIGHT) * runs_out
-            tenths = tier.divide(supply * (tier.weight == 1), rest, self._slots_per_lease)
-            counts = np.where(runs_out[parent], highest + tenths, counts)
-        return counts
+        return self._priorities.divide_by_rank(supply, wanted, self._slots_per_lease)
 
     def among_lanes(
         self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints, unseen: Ints | None = None
@@ -178,9 +195,13 @@ class Division:
         return np.where(self._handler_held[0] > 0, len(turns), turns).take(self._handler)
 
     def long_lanes(self) -> Mask:
-        """Returns the lanes whose executions take longer than a prefetch lasts, or have run for long without an end."""
+        """Returns the lanes whose executions take longer than a prefetch lasts.
+
+        A lane without any finished execution counts too, if its handler has run for long or others have finished.
+        """
         _, running = self._handler_held
-        found: Mask = self._lanes.cost + (running > 0)[self._handler] > _GUESS
+        is_doubtful = running + np.count_nonzero(self._roots[:, SAMPLES]) > 0
+        found: Mask = self._lanes.cost + is_doubtful[self._handler] > _GUESS
         return found
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
