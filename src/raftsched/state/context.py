@@ -300,7 +300,7 @@ def check_time_column(column: bytes, field: str, count: int) -> None:
     """Raises InvalidField unless the column holds `count` valid timestamps of 8 bytes each."""
     check_column(column, field, count=count)
     # A valid timestamp is below 2**48, so its two leading bytes are zero.
-    if any(column[at :: keys.ID_BYTES].count(0) != count for at in (0, 1)):
+    if column[:: keys.ID_BYTES].count(0) + column[1 :: keys.ID_BYTES].count(0) != 2 * count:
         raise InvalidField(f"must contain only times of 0–{keys.MAX_MS - 1:,} ms since 1970", field=field)
 
 

@@ -1,4 +1,4 @@
-"""Sorting records by their bytes."""
+"""Sorting numbers, and records by their bytes."""
 
 import random
 
@@ -20,3 +20,10 @@ def test_records_sort_by_their_bytes_and_equal_ones_keep_their_order(
     packed = [b"x" * constant + bytes(rng.choices(alphabet, k=RECORD.itemsize - constant)) for _ in range(count)]
     order = arrays.sorted_order(np.frombuffer(b"".join(packed), RECORD))
     assert order.tolist() == sorted(range(count), key=packed.__getitem__)
+
+
+@pytest.mark.parametrize("count", [0, arrays.FEW_RECORDS, 511, 512])
+@pytest.mark.parametrize("extreme", [3, -1, (1 << 53) - 1, 1 << 53, 1 << 54, (1 << 63) - 1])
+def test_equal_numbers_keep_their_order(count: int, extreme: int) -> None:
+    values = random.Random(count).choices([0, 1, extreme], k=count)
+    assert arrays.stable_order(arrays.ints(values)).tolist() == sorted(range(count), key=values.__getitem__)

@@ -14,7 +14,7 @@ from raftsched.state.earlier.round_robin import keyed_lanes
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import Leased
 from raftsched.state.scheduler import blocks, candidates, ring, tenant_queues
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import LEASED, PENDING, QUEUE, Node, replayed
@@ -252,3 +252,15 @@ def test_a_backlog_is_served_while_it_migrates(node: Node, tmp_path: Path, monke
     assert node.machine.queues.ready_since_ms["last"] == since_ms["last"]
     assert dict(node.machine.ready_by_queue) == {QUEUE: 3 + 80 - 8, "last": 3}
     assert_a_restarting_replica_agrees(node, tmp_path / "other", 2)
+
+
+def test_a_lease_after_a_restart_caches_only_the_current_records_of_a_block(node: Node) -> None:
+    node.create(20)
+    node.fire()
+    earlier = node.lease(session := node.open_session(), 5)
+    node.machine.commit()
+    node.reopen()
+    node.lease(session, 1)
+    ids = arrays.id_range(earlier.executions[0], 20)
+    assert node.machine._context.executions.cache.missing(ids).tolist() == [*earlier.executions]
+    assert node.ack(earlier.token, earlier.executions) == []

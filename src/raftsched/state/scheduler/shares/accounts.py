@@ -187,17 +187,18 @@ class Accounts:
             self._counted &= {Resource.WORKER_POOL}
 
     def _settle(self, by_key: ByAccount, is_running: Ints, has_run: Ints, used: Ints) -> None:
-        counts, samples, total = by_key.sums(np.ones_like(used)), by_key.sums(has_run), by_key.sums(used)
+        counts, samples, total = by_key.sums(np.ones(len(used), np.int64)), by_key.sums(has_run), by_key.sums(used)
         positions = self._held.find(by_key.keys)
         leased, running = self._held.rows.T
         leased[positions] = held = leased[positions] - counts
-        running[positions] -= by_key.sums(is_running)
+        if np.count_nonzero(is_running):
+            running[positions] -= by_key.sums(is_running)
         positions = self.table.find(by_key.keys)
         found = self.table.rows.take(positions, axis=0)
         cost, known = found[:, COST], found[:, SAMPLES]
         new_cost = np.where(samples, (cost * known + total) // np.maximum(known + samples, 1), cost)
         # Each execution that a lane holds has been charged the lane's COST, there and in all accounts above.
-        (lanes, examples), corrections = by_key.lanes(), np.zeros_like(used)
+        (lanes, examples), corrections = by_key.lanes(), np.zeros(len(used), np.int64)
         corrections[examples] = ((total + held * new_cost - (held + counts) * cost) * (positions != 0))[lanes]
         found[:, USED] += by_key.sums(corrections) // np.maximum(found[:, WEIGHT], 1)
         found[:, PEAK] = np.maximum(found[:, PEAK] - total // (8 * (held + counts)), by_key.maxima(used))

@@ -39,7 +39,5 @@ class ByAccount:
         return positions, examples[positions]
 
     def _reduced(self, operation: np.ufunc, values: Ints) -> Ints:
-        if not np.count_nonzero(values):
-            return np.zeros(len(self.keys), np.int64)
         of_kinds = operation.reduceat(values[self._by_kind], self._kind_starts)
         return operation.reduceat(np.concatenate((values, values, *[of_kinds] * TENANT))[self._order], self._starts)
