@@ -57,19 +57,19 @@ def at_failure(circuits: Circuits, handler: int, leased: int) -> Baseline:
 
 def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: int) -> None:
     """Counts one or more successes that no circuit has slowed. `handlers` has the handler id of each."""
-    if len(handlers) == 1:
-        _add(circuits, handlers.item(), 1, ended.first("leased_ms"), ended.first("session"), now_ms)
-        return
     order = arrays.stable_order(handlers)
     starts = arrays.run_starts(handlers[order])
     firsts, counts = order[starts], arrays.run_lengths(starts, len(order))
     columns = handlers[firsts], counts, np.minimum.reduceat(ended["leased_ms"][order], starts), ended["session"][firsts]
-    for handler, count, leased_ms, session in zip(*(column.tolist() for column in columns), strict=True):
-        _add(circuits, handler, count, leased_ms, session, now_ms)
+    changed = {}
+    for handler, count, leased_ms, session in zip(*map(np.ndarray.tolist, columns), strict=True):
+        slot = handler_slot(handler)
+        changed[slot] = circuits.baselines.get(slot) or Baseline()
+        _add(changed[slot], count, leased_ms, session, now_ms)
+    circuits.put_baselines(changed)
 
 
-def _add(circuits: Circuits, handler: int, count: int, leased_ms: int, session: int, now_ms: int) -> None:
-    baseline = circuits.baselines.get(slot := handler_slot(handler)) or Baseline()
+def _add(baseline: Baseline, count: int, leased_ms: int, session: int, now_ms: int) -> None:
     # After a clock rewind, both earlier times may be in the future.
     run_ms = max(0, now_ms - leased_ms)
     work, busy_ms = baseline.work + 1000 * count, baseline.busy_ms + min(run_ms, abs(now_ms - baseline.at_ms))
@@ -79,7 +79,6 @@ def _add(circuits: Circuits, handler: int, count: int, leased_ms: int, session: 
     baseline.at_ms, baseline.session, baseline.run_ms = now_ms, session, run_ms
     reports = min(baseline.successes - count + 1, _MEAN_REPORTS)
     baseline.mean_run_ms += (run_ms - baseline.mean_run_ms) // reports
-    circuits.put_baseline(slot, baseline)
 
 
 def grow(circuits: Circuits, handlers: Ints) -> None:

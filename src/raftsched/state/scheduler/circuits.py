@@ -89,8 +89,12 @@ class Circuits:
         self._writer.put(self._writer.tables.meta, circuit_rows.key_of(META_CIRCUIT, slot), circuit.pack())
 
     def put_baseline(self, slot: int, baseline: Baseline) -> None:
-        self.baselines[slot] = baseline
-        self._writer.put(self._writer.tables.meta, circuit_rows.key_of(META_BASELINE, slot), baseline.pack())
+        self.put_baselines({slot: baseline})
+
+    def put_baselines(self, changed: Mapping[int, Baseline]) -> None:
+        self.baselines.update(changed)
+        keys = [circuit_rows.key_of(META_BASELINE, slot) for slot in changed]
+        self._writer.put_each(self._writer.tables.meta, keys, [*map(Baseline.pack, changed.values())])
 
     def remove(self, slots: Iterable[int]) -> list[int]:
         """Removes circuits, and returns their slots."""
