@@ -561,7 +561,9 @@ class LeasePlanner:
         if division.runner_up:
             shares = {**shares, division.runner_up: 0}
         for one, limit in shares.items():
-            self._add_share(many, one, limit)
+            share = self._add_share(many, one, limit)
+            if division.may_overlap:
+                share.most_leased = self._machine.occupancy.leased.get(one.session, 0) + limit
         yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
 
     def _add_share(self, many: command_pb2.LeaseMany, stream: Stream, limit: int) -> command_pb2.LeaseShare:

@@ -7,6 +7,9 @@ A group of streams (stream_groups.py) has *rivals*: workers that could run the s
 another node or in another group. The replicated state has their slots and leases, so all nodes compute the same
 division without any message, and each leases only its own part. A rival may be dead or slow, so no work is left to
 rivals for long.
+
+A worker also keeps a credit of 1 on the nodes other than its home (rule W46), so several nodes may lease the same part
+at once. Their commands therefore state how many executions the worker should hold afterwards.
 """
 
 from collections import Counter
@@ -37,6 +40,8 @@ _TOKENS_PER_S, _MOST_TOKENS = 200, 2_000
 _RIVALS_PER_TOKEN = 40
 _COARSE_SIZE = 16
 _LEAST_SAMPLE = 16
+# The credit that a worker has outside its home in a cluster of five nodes.
+_MOST_SIDE_CREDIT = 4
 _FULL_LOAD = 1 << 24
 
 
@@ -67,6 +72,8 @@ class Division(NamedTuple):
     runner_up: Stream | None = None
     # Whether any rival has a free slot.
     has_rivals: bool = False
+    # Whether other nodes may be leasing the same parts. They cannot see the jobs that this round creates.
+    may_overlap: bool = False
 
 
 @dataclass(slots=True)
@@ -126,7 +133,7 @@ class Placement:
             counts = self._among({one: own[one] for one in ranked}, min(work.most, LEASE_LIMIT))
         self._tokens -= len(counts)
         others = (one for one in ranked if one not in counts and len(counts) == 1)
-        return Division(counts, next(others, None), bool(rivals))
+        return Division(counts, next(others, None), bool(rivals), bool(rivals) and not work.new_handlers)
 
     def _among(self, ranked: Mapping[Stream, Room], count: int) -> dict[Stream, int]:
         """Divides among the least-loaded streams: as many as the token bucket allows, or as the work needs."""
@@ -140,12 +147,17 @@ class Placement:
     ) -> dict[Stream, int]:
         streams, rooms = [*own], [*own.values(), *rivals]
         turns = least_loaded(rooms, min(work.most, LEASE_LIMIT))
+        if turns[: work.likely].max() >= len(own):
+            # The work needs several nodes. If each won all ties, the parts would add up to more than there is.
+            order = arrays.ints([room.session for room in rooms]).argsort(kind="stable")
+            turns = order[least_loaded([rooms[at] for at in order.tolist()], len(turns))]
         sizes, first = Counter(turns.tolist()), set(turns[: work.likely].tolist())
         awaited = [rooms[at] for at in first if at >= len(own)]
         if awaited and now_s - group.waiting_since_s >= PATIENCE_S:
             self._give_up_on(rivals, max(map(_load, awaited)), group.waiting_since_index, now_s)
-        # If a worker's credit on this node does not cover its part, its home leases the whole part.
-        elsewhere = {room.session for room in awaited}
+        # If a worker's credit on this node does not cover its part, its home leases the whole part. But the last
+        # free slots may all be on other streams than the home.
+        elsewhere = {room.session for room in awaited if room.free > _MOST_SIDE_CREDIT}
         kept = [at for at in sizes if at < len(own) and rooms[at].session not in elsewhere]
         return {} if first.isdisjoint(kept) else {streams[at]: sizes[at] for at in kept}
 

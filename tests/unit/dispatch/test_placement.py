@@ -97,6 +97,21 @@ def test_a_burst_is_divided_evenly_in_one_round(fleet: Fleet, homes: str, option
     assert (fleet.send(60), fleet.loads()) == (ROUND_S, [10] * 6)
 
 
+@pytest.mark.parametrize(("count", "loads"), [(13, [1, 1, 1, 10]), (26, [2, 2, 2, 20])])
+def test_a_small_worker_with_credit_on_all_nodes_gets_its_part_once(fleet: Fleet, count: int, loads: list[int]) -> None:
+    for home, slots in ((0, 3), (1, 3), (2, 3), (2, 30)):
+        fleet.add(home, slots, is_everywhere=True)
+    assert fleet.send(count) <= 2 * ROUND_S
+    assert fleet.loads() == loads
+
+
+def test_all_nodes_break_ties_alike(fleet: Fleet) -> None:
+    for home in "000111":
+        fleet.add(int(home), 10)
+    fleet.add(2)
+    assert (fleet.send(19), fleet.loads()) == (ROUND_S, [2, 2, 2, 1, 1, 1, 10])
+
+
 @pytest.mark.parametrize("size", [1, 31, 62])
 def test_workers_fill_in_proportion_to_their_slots(fleet: Fleet, size: int) -> None:
     for home, slots in ((0, 1), (0, 10), (1, 100), (2, 500)):

@@ -883,20 +883,22 @@ class LeaseMany(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[str]] = ..., shares: _Optional[_Iterable[_Union[LeaseShare, _Mapping]]] = ..., payload_bytes_limit: _Optional[int] = ..., pooling: _Optional[_Union[Pooling, str]] = ..., moves_retries: bool = ..., leaves_retries: bool = ...) -> None: ...
 
 class LeaseShare(_message.Message):
-    __slots__ = ("session", "limit", "prefetch", "bytes_limit", "probe", "spare")
+    __slots__ = ("session", "limit", "prefetch", "bytes_limit", "probe", "spare", "most_leased")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PREFETCH_FIELD_NUMBER: _ClassVar[int]
     BYTES_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     SPARE_FIELD_NUMBER: _ClassVar[int]
+    MOST_LEASED_FIELD_NUMBER: _ClassVar[int]
     session: int
     limit: int
     prefetch: int
     bytes_limit: int
     probe: str
     spare: int
-    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ..., probe: _Optional[str] = ..., spare: _Optional[int] = ...) -> None: ...
+    most_leased: int
+    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ..., probe: _Optional[str] = ..., spare: _Optional[int] = ..., most_leased: _Optional[int] = ...) -> None: ...
 
 class LeasedBlock(_message.Message):
     __slots__ = ("token", "executions", "started_ms")

@@ -8,6 +8,7 @@ crashed repeatedly, come from separate ready queues, so that a worker gets only 
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -94,7 +95,8 @@ class _Leasing:
 
     def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany) -> None:
         self._context = context
-        self._shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
+        shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
+        self._shares = [_bounded(context, share) if share.most_leased else share for share in shares]
         self._tokens = count(context.token)
         self._queues = asked_queues(context, command)
         self._payload_bytes_limit = command.payload_bytes_limit
@@ -260,6 +262,12 @@ class _Leasing:
                 ready.key_queues.review(context.catalog.columns(taken["profile"])["concurrency_key"].tolist())
         self.served.update(served.tolist())
         self._left -= len(taken)
+
+
+def _bounded(context: ApplyContext, share: command_pb2.LeaseShare) -> command_pb2.LeaseShare:
+    bounded = copy(share)
+    bounded.limit = max(0, min(share.limit, share.most_leased - context.occupancy.leased.get(share.session, 0)))
+    return bounded
 
 
 def _separate_large(context: ApplyContext, ready: ReadyQueue, selection: Selection, found: ExecutionBatch) -> bool:

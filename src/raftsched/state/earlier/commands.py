@@ -170,6 +170,8 @@ def _decode(level: int, data: bytes) -> Command:
 def _clear_placement(command: Command) -> None:
     for field in ("pooling", "moves_retries", "leaves_retries") if command.HasField("lease_many") else ():
         command.lease_many.ClearField(field)
+    for share in command.lease_many.shares:
+        share.ClearField("most_leased")
     if command.name_handlers.HasField("slot_pool"):
         command.name_handlers.ClearField("slot_pool")
 
