@@ -15,10 +15,10 @@ from itertools import filterfalse
 from operator import attrgetter
 
 from raftsched.dispatch import ejected_streams
+from raftsched.dispatch.credit_split import lease_caps
 from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.placement import Division, Placement, Work
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
-from raftsched.dispatch.slot_pool_shares import lease_caps
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNPOOLED, POOLING_UNSPECIFIED, Pooling

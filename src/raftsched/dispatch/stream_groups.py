@@ -61,7 +61,7 @@ class Stream:
     is_silent: bool = False
     pooled: "Stream | None" = None
     whole: "Stream | None" = None
-    # For slot_pool_shares.py: this part's completions until `counted_s`, in all and with exponential decay.
+    # For credit_split.py: this part's completions until `counted_s`, in all and with exponential decay.
     finished: int = 0
     recently_finished: float = 0.0
     counted_s: float = -math.inf

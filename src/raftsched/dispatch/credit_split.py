@@ -1,8 +1,13 @@
-"""Divides a worker's credit between the handlers of its slot pool and its other handlers.
+"""Splits a worker's credit between the handlers of its slot pool and its other handlers.
 
-These two *parts* are leased separately, so the scheduler's fair shares do not reach across them. While both have work,
-each gets a share of the worker's slots, by queue and priority, and at least one slot. Prefetch is divided by their
-recent completions. By Little's law, that leaves the running executions at their shares, however long each takes.
+The scheduler's fair shares (state/scheduler/shares/) decide which executions fill a lease. This module decides how
+large the leases of these two *parts* may be. The scheduler treats the parts as two worker pools, but a pooled handler
+also occupies one of the worker's ordinary slots. Without a split, the part with the longer jobs would come to hold them
+all. Reservations do not prevent that, because they divide limits and keys, and not slots.
+
+While both parts have work, each gets a fraction of the worker's slots, by queue and priority, and at least one slot.
+Prefetch is split by their recent completions. By Little's law, that leaves the running executions at those fractions,
+however long each takes.
 """
 
 import math
