@@ -152,13 +152,13 @@ async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_
     start_cluster: StartCluster,
 ) -> None:
     async with start_cluster() as cluster:
+        cluster.nodes[0].without_quorum = True
         [stuck] = cluster.offer("hang", run_timeout_ms=500)
         [late] = cluster.offer("linger", bytes(cluster.gate), run_timeout_ms=500)
         await cluster.until(lambda: cluster.begins(stuck) and cluster.begins(late))
         # A busy worker may have released a lease that it could not start within 50 ms (rule W36).
         earlier = len(cluster.all_messages("release"))
         cluster.lease_only_at(None)
-        cluster.nodes[0].without_quorum = True
         await cluster.until(lambda: len(cluster.failures()) == 2)
         assert all(failure.still_runs for failure in cluster.failures().values())
         cluster.gate.touch()
