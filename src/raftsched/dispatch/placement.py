@@ -105,8 +105,8 @@ class Placement:
         self._tokens = min(max(0, self._tokens) + (now_s - self._refilled_s) * _TOKENS_PER_S, _MOST_TOKENS)
         self._refilled_s = now_s
         with_room = ((one, free) for one in streams if (free := one.free_slots))
-        offers = dict(islice(with_room, work.most + 1))
-        if work.most < len(offers) <= self._tokens and not any(self._own_room(*one).occupied for one in offers.items()):
+        offers = dict(islice(with_room, work.most + 1)) if work.most + 1 <= self._tokens else {}
+        if work.most < len(offers) and not any(self._own_room(*one).occupied for one in offers.items()):
             # No worker has a lower load than an idle one. So a lone job costs the same in a fleet of any size.
             *chosen, runner_up = offers
             self._tokens -= len(chosen)
