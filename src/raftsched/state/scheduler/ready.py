@@ -330,10 +330,12 @@ class ReadyQueue:
         return np.isin(records["execution"], np.frombuffer(b"".join(runnable), lanes.ENTRY)["execution"])
 
     def readmit(self, popped: Records, allowance: Allowance) -> None:
-        """Lets the keys of executions that a lease has popped from their lanes admit what `allowance` has left."""
-        self.key_queues.review(popped_keys := popped["concurrency_key"].tolist())
+        """Lets the keys of executions that a lease has popped from their lanes admit what `allowance` has left.
+
+        The caller must review these keys after its last pass, because the allowance ends with the lease.
+        """
+        self.key_queues.review(popped["concurrency_key"].tolist())
         self._admit(lambda key, _, limit, rate: allowance.key_left(key, limit, rate_of(rate) if rate else None), popped)
-        self.key_queues.review(popped_keys)
         for queue, rank in set(popped[["queue", "rank"]].tolist()):
             self._drop_if_empty(queue, rank)
 

@@ -45,6 +45,8 @@ class Selector:
             self._reservations = Reservations(source, self._allowance, queues, handlers, self._pool)
         # What the earlier passes have taken. The accounts count it as held until the selection is complete.
         self._held: list[tuple[Ints, Ints]] = []
+        # The concurrency keys that admit by this lease's allowance.
+        self._readmitted: list[int] = []
 
     def take(self, limit: int) -> None:
         self._left, selection = limit, self._selection
@@ -61,6 +63,8 @@ class Selector:
             self._left -= selection.size - before
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
+        if self._readmitted:
+            self._source.key_queues.review(self._readmitted)
         if self._reservations and self._reservations.slots:
             self._source.limits_eased(self._reservations.slots)
         order = sorted(selection.parts, key=lambda place: (self._queues.index(place[0]), place[1]))
@@ -209,6 +213,7 @@ class Selector:
         if len(keyed):
             source.key_queues.remove(keyed.compress(winners.is_taken))
             source.readmit(keyed, self._allowance)
+            self._readmitted += keyed["concurrency_key"].tolist()
         return np.bincount(owners[is_kept], minlength=len(found.lane_ids)), served
 
     def _can_run(self, waiters: Records) -> Mask:

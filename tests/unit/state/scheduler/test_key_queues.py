@@ -103,6 +103,15 @@ def test_priorities_share_a_key_across_worker_pools_while_their_workers_ask(node
     assert node.lease(low, 4).jobs
 
 
+def test_a_reserved_key_is_free_after_a_lease_that_went_on_to_other_keys(node: Node) -> None:
+    node.batch(keyed(1), keyed(1, handler="high", priority=9), keyed(1, concurrency_key="other"))
+    node.fire()
+    low, high = open_with(node, "h"), open_with(node, "high")
+    node.do(command_pb2.SetSlots(sessions=[{"session": high, "slots": 4}]))
+    assert node.lease(low, 1).jobs == (3,)
+    assert node.lease(high).jobs == (2,)
+
+
 def test_a_key_for_each_job_earns_a_handler_nothing(node: Node) -> None:
     node.batch(*[keyed(1, concurrency_key=f"k{number}") for number in range(50)], create_command(50, handler="g"))
     node.fire()
