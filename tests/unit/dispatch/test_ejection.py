@@ -172,6 +172,19 @@ def test_jobs_with_one_attempt_lose_only_the_first_lease_and_the_probes(fleet: F
     assert fleet.dead_letters <= 8 + 3
 
 
+def test_the_only_ready_job_does_not_lose_all_its_attempts_to_probes(fleet: Fleet) -> None:
+    fleet.run_ms = HOUR_MS
+    fleet.add(slots=1)
+    fleet.send(1)
+    fleet.run(0.2)
+    bad = fleet.add(always)
+    fleet.send(5, max_attempts=1)
+    fleet.run(0.3)
+    fleet.send(1)
+    fleet.run(9)
+    assert (bad.started["mail"], fleet.dead_letters) == (5 + 2, 5)
+
+
 @pytest.mark.parametrize("run_ms", [500, HOUR_MS])
 def test_a_probe_that_succeeds_or_keeps_running_ends_the_ejection(fleet: Fleet, run_ms: int) -> None:
     fleet.run_ms = run_ms

@@ -51,6 +51,9 @@ def take_probes(
     if now_ms < ejection.probe_ms:
         return None
     outliers.note_probe(session, pool, now_ms)
+    if found.ids.tolist() == [ejection.execution] and ejection.probes % 2:
+        # Backoffs double like the probes' intervals, so the head of a key could lose all its attempts to this worker.
+        return None
     found = found.where(found["failures"] == found["failures"].min())
     tenants = context.catalog.columns(found["profile"])["tenant"]
     distinct = arrays.distinct(tenants)
