@@ -13,6 +13,7 @@ log goes to stderr.
 | SLOTS | the concurrency; 0 leaves it to the SDK | 4 |
 | GRACE_MS | the grace period | 60000 |
 | STUCK_AFTER_MS | the time after which a stopped handler counts as stuck | the SDK's |
+| NEEDS | the file without which `need` fails | |
 | TYPED | makes `add` a task in Python, whose plain handlers decode nothing | off |
 
 | Handler | Payload | Behaviour |
@@ -22,6 +23,7 @@ log goes to stderr.
 | add | {"a", "b"} | returns {"sum"} |
 | describe | | returns its idempotency key, attempt and token, separated by blanks |
 | tenant | | returns its tenant, as text |
+| need | | fails at once unless the file NEEDS exists |
 | sleep | a number | waits for that many ms, without blocking others |
 | hold | a path | reports 3 of 10, "holding", until the file exists; prints `stopped ID REASON` if it is stopped |
 | fail | plain, permanent, later, snooze, crash, odd, derived or leak | fails in that way; see below |

@@ -83,6 +83,10 @@ func worker() *raftsched.Worker {
 		return fmt.Sprint(e.IdempotencyKey(), " ", e.Attempt, e.Token), nil
 	})
 	handle(w, "tenant", func(_ context.Context, e execution, _ struct{}) (string, error) { return e.Tenant, nil })
+	handle(w, "need", func(context.Context, execution, struct{}) (any, error) {
+		_, err := os.Stat(os.Getenv("NEEDS"))
+		return nil, err
+	})
 	handle(w, "sleep", func(_ context.Context, _ execution, ms int) (struct{}, error) {
 		time.Sleep(time.Duration(ms) * time.Millisecond)
 		return struct{}{}, nil

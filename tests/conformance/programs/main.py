@@ -85,6 +85,11 @@ async def tenant(context: Context, _payload: bytes) -> str:
 
 
 @handler
+async def need(_context: Context, _payload: bytes) -> None:
+    await asyncio.to_thread(os.stat, os.environ["NEEDS"])
+
+
+@handler
 async def sleep(_context: Context, payload: bytes) -> None:
     await asyncio.sleep(int(payload) / 1000)
 

@@ -1,7 +1,7 @@
 /** The suite's program in TypeScript; __init__.py describes it. */
 
 import { once } from "node:events";
-import { existsSync } from "node:fs";
+import { accessSync, existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -162,6 +162,7 @@ function worker(): Worker {
   handle("add", json<{ a: number; b: number }>(), ({ a, b }) => ({ sum: a + b }));
   handle("describe", bytes, (_, { idempotencyKey, attempt, token }) => `${idempotencyKey} ${attempt} ${token}`);
   handle("tenant", bytes, (_, { job }) => job.tenant);
+  handle("need", bytes, () => accessSync(process.env.NEEDS ?? ""));
   handle("sleep", json<number>(), (ms) => sleep(ms));
   handle("hold", text, async (path, execution) => {
     const { id, signal } = execution;
