@@ -9,6 +9,7 @@ Where the manual allows several outcomes, the model copies the node's choice:
 * the order of the jobs of one command, and of ticks that become ready together;
 * whether a due child still fires before a due tick replaces its parent;
 * which due jobs fire now, since a node may defer firing while many executions are ready;
+* when failures pace a handler or open a circuit breaker;
 * which old jobs and executions retention removes.
 
 To add a feature:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
+from tests.reference import outages
 from tests.reference.jobs import SUSPENDED, Execution, Job, moment
 from tests.reference.specs import is_key_taken, is_tenant_full
 from tests.reference.world import Step, World
@@ -65,7 +66,8 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
             if not _is_true(world, job, one):
                 yield f"`why {job.id}` says {one.reason} of a job that is {job.state}: {one.summary}"
             question = one.command, one.reason, job.state
-            if one.command and question not in world.advised:
+            # `cluster status` asks the nodes from threads, which the fake channel cannot serve.
+            if one.command not in ("", "raftsched cluster status") and question not in world.advised:
                 world.advised.add(question)
                 code, output = _follow(world, one.command.removeprefix("raftsched "))
                 if code or "no matching" in output:
@@ -73,6 +75,11 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
 
 
 def _is_true(world: World, job: Job, response: Explanation) -> bool:
+    if is_slowed := {"CIRCUIT_OPEN": outages.is_open, "HANDLER_PACED": outages.tripped}.get(response.reason):
+        ahead = [one for one in world.model.executions() if f"behind execution {one.id}," in response.summary]
+        return any(is_slowed(world, one) for one in ahead or (job, *job.unfinished))
+    if response.reason == "WORKER_EJECTED":
+        return bool(world.node.machine.ejections)
     if response.execution_id:
         (execution,) = [one for one in job.executions if one.id == response.execution_id]
         if response.reason in ("WAITS_FOR_KEY", "MERGED"):

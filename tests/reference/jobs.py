@@ -186,6 +186,8 @@ class Execution:
     failures: int = 0
     # A stopping worker has released its last attempt.
     is_released: bool = False
+    # Whether its latest retryable failure was under an open circuit breaker, and so counts as a release.
+    is_spared: bool = False
     # The last reported progress, which the next attempt receives.
     progress: bytes | None = None
     is_cancel_requested: bool = False

@@ -340,8 +340,8 @@ class Model:
         """Records a worker's report. `outcome` is "success", "failure", "permanent failure" or "release"."""
         # Downstreams receive the successes of one-off jobs first.
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
-            one.failures += outcome.endswith("failure")
-            one.is_released = outcome == "release"
+            one.is_released = outcome == "release" or (outcome == "failure" and one.is_spared)
+            one.failures += outcome.endswith("failure") and not one.is_released
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
             elif one.is_cancel_requested:

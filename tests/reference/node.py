@@ -33,6 +33,7 @@ from raftsched.raft.background import InlineBackground
 from raftsched.state.commands import bulk
 from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.dependencies import instances, work_queue
+from raftsched.state.rules.executions import failing_handlers
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
@@ -62,6 +63,7 @@ SMALL_SLICES = (
     (work_queue, "MAX_UNITS", 6),
     (instances, "INSTANCES_AT_ONCE", 1),
 )
+EARLY_TRIPS = ((failing_handlers, "MIN_FAILURES", 2), (failing_handlers, "MIN_FAILURES_WITHOUT_SUCCESS", 3))
 _MOST_ROUNDS = 5_000
 
 

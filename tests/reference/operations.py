@@ -13,7 +13,7 @@ from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import LeasedMany
 from raftsched.store import id_columns
-from tests.reference import comparison, key_calls, rules, searches, tree_calls
+from tests.reference import comparison, key_calls, outages, rules, searches, tree_calls
 from tests.reference.deployments import Key, Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.node import READY_ENOUGH
@@ -413,6 +413,7 @@ def _lease(world: World, step: Step, limit: int) -> list[Execution]:
     if taken:
         step.text = f"lease {[one.id for one in taken]} of jobs {[one.job.id for one in taken]}"
         key_calls.check_leased(world, taken)
+        outages.check_probes(world, taken)
         command = command_pb2.Command()
         for leased in leases:
             ids = id_columns.pack_ids(leased.executions)
@@ -457,12 +458,25 @@ def finish(world: World, step: Step) -> None:
         _report(world, step, [step.rng.choice(running)])
 
 
-def _report(world: World, step: Step, executions: list[Execution]) -> None:
+def recover(world: World, step: Step) -> None:
+    """Lets a running execution succeed, or else those of a new lease. Without any, waits for the next probe."""
+    world.is_service_down = False
+    running = [*world.model.stopping] or [one for one in world.model.executions() if one.state == "RUNNING"]
+    if executions := running[:1] or _lease(world, step, 8):
+        _report(world, step, executions, "success")
+    else:
+        step.text = "wait 15 s"
+        world.move_clock(world.node.now_ms + 15_000)
+
+
+def _report(world: World, step: Step, executions: list[Execution], outcome: str = "") -> None:
     failures = ("failure", "permanent failure") if "failures" in world.features else ()
     releases = ("release",) if "releases" in world.features else ()
-    outcome, now_ms = step.rng.choice(("success", "success", "success", *failures, *releases)), world.node.now_ms
-    # A failure stands in for an attempt that ends before it can report its wait.
-    if executions[0].must_suspend and outcome != "failure":
+    usual, now_ms = "failure" if world.is_service_down else "success", world.node.now_ms
+    outcome = outcome or step.rng.choice((usual, usual, usual, *failures, *releases))
+    # A failure stands in for an attempt that ends before it can report its wait. If a breaker spared it, it would show
+    # as suspended during its backoff, which the model lacks.
+    if executions[0].must_suspend and (outcome != "failure" or world.breakers):
         outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
     ids = [one.id for one in executions]
@@ -491,7 +505,10 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
             failure.error_classes.append(snooze_class)
         else:
             failure.error, failure.permanent = "no such host", outcome == "permanent failure"
+    was_open = {one: outages.is_open(world, one) for one in executions if one.state == "RUNNING"}
     world.node.apply(command)
+    if outcome == "failure":
+        outages.follow_failures(world, was_open)
     world.model.report(executions, outcome)
 
 
@@ -604,6 +621,8 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     key_calls.cancel_by_key: (2, "job keys"),
     key_calls.misuse_key: (1, "job keys"),
     searches.search: (10, "searches"),
+    outages.switch_service: (8, "outages"),
+    outages.switch_breaker: (5, "breakers"),
     finish: (8, None),
     wait: (8, None),
     remove_history: (4, "retention"),

@@ -10,7 +10,7 @@ from itertools import takewhile
 
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
-from tests.reference import advice, key_calls, result_waits, tree_calls
+from tests.reference import advice, key_calls, outages, result_waits, tree_calls
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
 from tests.reference.specs import SECRET, is_key_taken, is_tenant_full
 from tests.reference.world import RuleBroken, Step, World, attempt
@@ -33,6 +33,7 @@ RULES = {
     14: "A job key has at most one job that has begun and one that waits, and each send reaches the right one.",
     15: "A wait for a result ends exactly when polling would.",
     16: "A journal has each call once. A handled failure is final, and progress resets the attempts.",
+    17: "An open breaker admits only probes, which cost no attempts. After an outage, all waiting work runs.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -84,7 +85,8 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
 def handlers_with_work(world: World) -> set[str]:
     ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
     due = {job.spec.handler for job in world.model.due() if not job.recurs}
-    return ready | due
+    waiting = [*world.model.due(), *(one for one in world.model.executions() if one.state == "WAITING")]
+    return (ready | due) - {one.spec.handler for one in waiting if outages.tripped(world, one)}
 
 
 def check_round_robin(world: World, taken: list[Execution]) -> None:
@@ -111,11 +113,18 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
         has_key = not is_key_taken(one.spec, others)
         return has_key and (any(spec.tenant for spec in own) or not is_tenant_full(one.spec, others))
 
+    def is_behind_throttled(one: Execution) -> bool:
+        """Whether its concurrency key is kept for an older execution, which a limit or a circuit throttles."""
+        older = [it for it in executions if it.state == "WAITING" and it.id < one.id]
+        ahead = [it for it in older if is_key_taken(one.spec, [it.spec])]
+        return any(is_blocked(it) or outages.tripped(world, it) for it in ahead)
+
     for one in filter(is_blocked, taken):
         if not may_borrow(one):
             raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
     for one in executions if len(taken) < asked else ():
         is_ready = one.state == "WAITING" and world.seen.executions[one.id].state == "PENDING"
+        is_ready = is_ready and not (outages.tripped(world, one) or is_behind_throttled(one))
         if is_ready and not is_blocked(one) and (one.deadline_ms is None or one.deadline_ms > world.model.now_ms):
             raise RuleBroken(13, f"execution {one.id} was not leased, though no limit is reached")
 

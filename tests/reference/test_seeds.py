@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 
 import pytest
 
+from raftsched.state.rules.executions import failing_handlers
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import pausing
 from raftsched.state.scheduler.queues import Queues
@@ -25,6 +26,8 @@ TREE_SEEDS = (1052,)
 KEY_SEEDS = (2010, 2116)
 # Between them, these seeds give bulk actions each of the filters `text`, `payload_contains` and `key`.
 SEARCH_SEEDS = (3003, 3006)
+# In seed 4037, a handler is paced, and an open breaker spares a probe.
+OUTAGE_SEEDS = (4037,)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
@@ -32,7 +35,7 @@ FIRST_TREE_MUTANT_SEED = 1_060
 
 def test_the_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
-    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS, *SEARCH_SEEDS):
+    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS, *SEARCH_SEEDS, *OUTAGE_SEEDS):
         outcome = trial.run(seed)
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
@@ -40,7 +43,7 @@ def test_the_rules_hold_while_every_operation_is_drawn() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6])
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4053, 4066, 4076, 4103])
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))
@@ -85,6 +88,12 @@ def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextMa
     seeds = [seed for seed in range(trial.FIRST_KEY_SEED, 2_100) if "job keys" in trial.features_of(seed)]
     with mutant():
         assert any(text in fault.text for seed in seeds for fault in trial.run(seed).faults.values())
+
+
+@pytest.mark.soak
+def test_a_probe_that_costs_an_attempt_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failing_handlers, "MAX_SPARING_MS", 0)
+    assert any(17 in trial.run(seed).faults for seed in range(OUTAGE_SEEDS[0], 4_100))
 
 
 def test_leaks_in_the_store_and_in_memory_are_named(monkeypatch: pytest.MonkeyPatch) -> None:

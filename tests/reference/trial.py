@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.reference import comparison, node, rules
-from tests.reference.operations import OPERATIONS, WITH_FEW_ROOTS, Operation
+from tests.reference.operations import OPERATIONS, WITH_FEW_ROOTS, Operation, recover
 from tests.reference.world import NAMESPACES, RuleBroken, Step, World
 from tests.unit.state.support import remains
 
@@ -43,6 +43,9 @@ _KEY_CHANCES = {"job keys": 0.6}
 FIRST_KEY_SEED = 2_000
 _SEARCH_CHANCES = {"searches": 0.8}
 FIRST_SEARCH_SEED = 3_000
+_OUTAGE_CHANCES = {"outages": 0.6, "breakers": 0.7}
+FIRST_OUTAGE_SEED = 4_000
+_MOST_RECOVERY_STEPS = 100
 _MEMORY = Path("/dev/shm")
 
 
@@ -74,6 +77,7 @@ def features_of(seed: int) -> frozenset[str]:
     chances = _CHANCES | _TREE_CHANCES if seed >= FIRST_TREE_SEED else _CHANCES
     chances = chances | _KEY_CHANCES if seed >= FIRST_KEY_SEED else chances
     chances = chances | _SEARCH_CHANCES if seed >= FIRST_SEARCH_SEED else chances
+    chances = chances | _OUTAGE_CHANCES if seed >= FIRST_OUTAGE_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
@@ -81,6 +85,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     """Runs the seed's steps with these numbers. A difference between the cluster and the model ends the trial."""
     features, outcome, steps = features_of(seed), Outcome(seed), []
     constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_SLICES * ("small steps" in features)
+    constants += node.EARLY_TRIPS * ("outages" in features)
     namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
 
     def note(rule: int, text: str) -> None:
@@ -99,6 +104,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
                 outcome.made[_make(world, steps[-1]).__name__] += 1
                 for rule, text in _breaches(world, steps[-1]):
                     note(rule, text)
+            for rule, text in _recovery(world, steps) if "outages" in features else ():
+                note(rule, text)
             if left := remains.check(world.node.machine, deletes=random.Random(f"ending {seed}").random() < 0.5):
                 note(11, f"larger than in a new cluster: {left}")
         except RuleBroken as broken:
@@ -121,6 +128,20 @@ def _make(world: World, step: Step) -> Operation:
     return operation
 
 
+def _recovery(world: World, steps: list[Step]) -> Iterator[tuple[int, str]]:
+    """Adds steps without failures, until each execution that waits now has run or ended."""
+    # The job ahead in a job key may wait for a signal that never comes.
+    left = {one: one.attempts for one in world.model.executions() if not world.model.is_behind(one.job)}
+    for number in range(_MOST_RECOVERY_STEPS):
+        left = {one: attempts for one, attempts in left.items() if (one.state, one.attempts) == ("WAITING", attempts)}
+        if not left:
+            return
+        steps.append(Step(random.Random(number), NAMESPACES[0]))
+        recover(world, steps[-1])
+        yield from _breaches(world, steps[-1])
+    yield 17, f"the executions {[one.id for one in left]} have not run after the recovery"
+
+
 def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
     world.node.run_until_idle()
     world.take_snapshot()
@@ -134,7 +155,7 @@ def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
 
 def shrink(fault: Fault) -> Fault:
     """Omits steps for as long as the seed still breaks the same rule."""
-    numbers = [*range(len(fault.steps))]
+    numbers = [*range(min(STEPS, len(fault.steps)))]
     size = len(numbers) // 2
     while size:
         for start in reversed(range(0, len(numbers), size)):

@@ -83,6 +83,9 @@ class World:
         self.tokens: dict[int, int] = {}
         # By handler: the number of consecutive leases that have passed over its waiting work.
         self.passed_over: dict[str, int] = {}
+        # While the service is down, no attempt succeeds. `breakers` has the scope and name of each limit with one.
+        self.is_service_down = False
+        self.breakers: set[tuple[LimitScope, str]] = set()
         self.newest_record = 0
         self.requests: list[Request] = []
         # The (command, reason, job state) of each advice from `why` that has already been run.
