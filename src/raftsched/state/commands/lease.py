@@ -133,7 +133,7 @@ class _Leasing:
             self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
 
     def _serve_ejected(self, at: int, session: int, budget: Budget) -> None:
-        """Grants the probe that the share asks for if that is due, or else work of the worker's other pools."""
+        """Grants the probes that the share asks for if they are due, or else work of the worker's other pools."""
         context, probe = self._context, self._shares[at].probe
         handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}

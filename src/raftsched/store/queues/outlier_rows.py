@@ -38,7 +38,7 @@ class Window(NamedTuple):
 
 
 class Ejection(NamedTuple):
-    """A worker gets only probes of a pool's work."""
+    """A worker gets only probes of a pool's work, and first attempts too if the ejection is partial."""
 
     # The key of the window that caused the ejection.
     tenant: int

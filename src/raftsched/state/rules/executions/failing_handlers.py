@@ -203,6 +203,7 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
 
 
 def may_be_outage(settings: Profile, failure: Failure) -> bool:
+    """Whether an error is neither permanent nor caused by a child job, whether or not attempts are left."""
     if (failure.permanent and LAST_ATTEMPT_CLASS not in failure.classes) or CHILD_FAILED_CLASS in failure.classes:
         return False
     permanent = settings.message.non_retryable_errors

@@ -31,7 +31,7 @@ from raftsched.state.rules.executions.failing_handlers import may_be_outage, sur
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.outliers import FILL_MS, FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
 from raftsched.store import arrays, keys
-from raftsched.store.arrays import Ints, Mask
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
 
@@ -58,7 +58,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequenc
     """Counts failed attempts against their workers."""
     if context.level < levels.OUTLIER_EJECTION:
         return
-    (counted,) = _may_blame_worker(context, ended, details).nonzero()
+    counted = np.flatnonzero([*map(may_be_outage, context.catalog.columns(ended["profile"]).settings(), details)])
     if not (failed := ended.take(counted)):
         return
     columns, outliers = context.catalog.columns(failed["profile"]), context.outliers
@@ -218,18 +218,6 @@ class _Comparison:
             are_busy=len(tenants) > 0,
             leased_ms=leased_ms if tenant == _OTHER_TENANTS else leased_ms[tenants == tenant],
         )
-
-
-def _may_blame_worker(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Mask:
-    """Returns which errors are neither permanent nor caused by a child job, whether or not attempts are left."""
-    profiles = context.catalog.columns(ended["profile"]).settings()
-    # Executions that failed together share these objects.
-    cases = [*zip(map(id, profiles), map(id, details), strict=True)]
-    known = {
-        case: may_be_outage(profile, detail)
-        for case, (profile, detail) in dict(zip(cases, zip(profiles, details, strict=True), strict=True)).items()
-    }
-    return np.array([*map(known.__getitem__, cases)], np.bool_)
 
 
 def _count_failures(context: ApplyContext, session: int, pool: HandlerPool, tenants: Ints) -> list[int]:
