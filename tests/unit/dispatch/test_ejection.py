@@ -262,6 +262,23 @@ def test_a_broken_majority_leaves_the_retries_to_the_healthy_worker(
     assert {len(one.running) for one in bad} == {8}
 
 
+def test_a_replica_that_restarts_often_makes_the_same_partial_ejections(fleet: Fleet, tmp_path: Path) -> None:
+    fleet.add()
+    fleet.add_many(2, always)
+    fleet.send(80, tenants=["a", "b"])
+    fleet.send(40, concurrency_key="k", concurrency_limit=4)
+    fleet.run(4)
+    assert len(fleet.ejected()) == 2
+    replica = Node(tmp_path / "replica")
+    for number, entry in enumerate(fleet.node.entries[len(replica.entries) :]):
+        replica.apply(entry)
+        if number % 7 == 0:
+            replica.machine.commit()
+            replica.reopen()
+    assert replica.machine.digest == fleet.node.machine.digest
+    replica.machine.close()
+
+
 @pytest.mark.parametrize("is_celery", [False, True])
 def test_a_broken_majority_gets_last_attempts_only_as_probes(fleet: Fleet, is_celery: bool) -> None:
     fleet.failure = {"permanent": True, "error_classes": [LAST_ATTEMPT_CLASS]} if is_celery else {}
