@@ -272,7 +272,7 @@ def backfill_job(world: World, step: Step) -> None:
     step.text = f"backfill create {key} for the last {minutes} minutes --interval {interval_s}s"
     span_ms = model.now_ms - minutes * MINUTE_MS, model.now_ms
     ticks_ms = model.past_ticks(job, *span_ms)
-    # At a lower priority, its runs would be exempt from the round-robin of rule 8.
+    # At a lower priority, its runs would be exempt from the equal shares of rule 8.
     priority = world.seen.jobs[job.id].priority
     response = attempt(client.create_backfill, key, *map(moment, span_ms), interval=interval_s, priority=priority)
     if expect(response, bool(ticks_ms) and not (job.is_cancelled or job.is_retired or job.is_backfilling), 0):
@@ -422,7 +422,7 @@ def _lease(world: World, step: Step, limit: int) -> list[Execution]:
             rules.check_input(world, leased, [by_id[number] for number in leased.executions])
         world.node.apply(command)
         if "limits" not in world.features:
-            rules.check_round_robin(world, taken)
+            rules.check_shares(world, taken)
         for one in taken:
             world.model.lease(one)
     if "limits" in world.features:

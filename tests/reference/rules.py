@@ -24,7 +24,7 @@ RULES = {
     5: "A run is SUCCEEDED only if every step has succeeded. A run in which nothing more can start ends.",
     6: "UPSTREAM_FAILED can come back, so pauses, cancels and the feed reach it.",
     7: "Replacing or pruning loses no pending work and starts nothing more. The name still reaches work and history.",
-    8: "Due jobs that have not fired count for round-robin, figures and commands.",
+    8: "Due jobs that have not fired count for fair shares, figures and commands.",
     9: "An execution gets the right payload and progress, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
     11: "Nothing remains once everything has ended and all retention has passed.",
@@ -89,10 +89,20 @@ def handlers_with_work(world: World) -> set[str]:
     return (ready | due) - {one.spec.handler for one in waiting if outages.tripped(world, one)}
 
 
-def check_round_robin(world: World, taken: list[Execution]) -> None:
-    """Checks rule 8: handlers are served round-robin, including those whose due jobs have not fired yet."""
-    served = {world.seen.executions[one.id].handler for one in taken}
-    world.passed_over = {one: world.passed_over.get(one, 0) + 1 for one in handlers_with_work(world) - served}
+def check_shares(world: World, taken: list[Execution]) -> None:
+    """Checks rule 8: the handler with fewer slots goes first, even if its due jobs have not fired yet.
+
+    Between equal numbers of slots, the used time decides. The model knows only that a handler has used none.
+    """
+    served = Counter(world.seen.executions[one.id].handler for one in taken)
+    held = Counter(one.handler for one in world.seen.executions.values() if one.state == "RUNNING")
+    world.served_handlers |= served.keys()
+    # The most slots that a handler had when it got one more.
+    most = max(held[one] + count - 1 for one, count in served.items())
+    world.passed_over = {
+        one: world.passed_over.get(one, 0) + (held[one] < most or one not in world.served_handlers)
+        for one in handlers_with_work(world) - served.keys()
+    }
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
             raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")

@@ -43,7 +43,7 @@ def test_the_rules_hold_while_every_operation_is_drawn() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4053, 4066, 4076, 4103])
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4017, 4053, 4066, 4076, 4103])
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))

@@ -83,6 +83,7 @@ class World:
         self.tokens: dict[int, int] = {}
         # By handler: the number of consecutive leases that have passed over its waiting work.
         self.passed_over: dict[str, int] = {}
+        self.served_handlers: set[str] = set()
         # While the service is down, no attempt succeeds. `breakers` has the scope and name of each limit with one.
         self.is_service_down = False
         self.breakers: set[tuple[LimitScope, str]] = set()
