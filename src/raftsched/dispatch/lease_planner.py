@@ -17,7 +17,7 @@ from operator import attrgetter
 from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.credit_split import lease_caps
 from raftsched.dispatch.fire_loop import READY_ENOUGH
-from raftsched.dispatch.placement import Division, Placement, Work
+from raftsched.dispatch.placement import Division, Placement, Work, free_slots_first
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
@@ -509,7 +509,7 @@ class LeasePlanner:
         chosen: dict[Stream, int] = {}
         free_slots = total = 0
         counts = division.counts
-        for stream in self._admitted(group, self._clock.monotonic()) if counts is None else counts:
+        for stream in free_slots_first(self._admitted(group, self._clock.monotonic())) if counts is None else counts:
             if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
             limit = min(limit, self._caps.get(stream, limit))
