@@ -33,7 +33,7 @@ MAX_ITEMS = 10_000
 _ENCODINGS = frozenset(execution_pb2.ResultEncoding.values())
 MAX_HELD_TOKENS = 100_000
 # The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
-COMPLETED_AT_ONCE = 2_000
+COMPLETED_AT_ONCE = 4_000
 FAILED_AT_ONCE = 1_000
 # The most *failure blocks* in one Fail command: groups of failures with the same lease, error class and retry settings.
 # Applying a block rewrites its lease's row, so with more blocks it is cheaper to list the failures singly, which

@@ -107,24 +107,24 @@ async def test_a_large_message_becomes_several_commands_and_one_confirmation(set
     leases = [
         worker_pb2.Completed(
             token=token,
-            execution_ids=range(first, first + 2_500),
-            started_ms=range(2_500),
-            ended_ms=range(2_500),
-            results=[b"%d" % number for number in range(2_500)],
+            execution_ids=range(first, first + 4_500),
+            started_ms=range(4_500),
+            ended_ms=range(4_500),
+            results=[b"%d" % number for number in range(4_500)],
         )
         for token, first in ((1, 1), (2, 5_001))
     ]
     await setup.stream.handle(WorkerMessage(ack=worker_pb2.Ack(sequence=3, leases=leases)))
     blocks = [command.ack.blocks[0] for command in setup.core.submitted.commands]
     assert [(block.token, len(block.executions) // 8, len(block.results)) for block in blocks] == [
-        (1, 2_000, 2_000),
+        (1, 4_000, 4_000),
         (1, 500, 500),
-        (2, 2_000, 2_000),
+        (2, 4_000, 4_000),
         (2, 500, 500),
     ]
-    assert b"".join(block.executions for block in blocks[2:]) == pack_ids(range(5_001, 7_501))
-    assert b"".join(block.started_ms for block in blocks[:2]) == pack_ids(range(2_500))
-    assert blocks[3].results[-1] == b"2499"
+    assert b"".join(block.executions for block in blocks[2:]) == pack_ids(range(5_001, 9_501))
+    assert b"".join(block.started_ms for block in blocks[:2]) == pack_ids(range(4_500))
+    assert blocks[3].results[-1] == b"4499"
     for stale in ([6], [], [5_001]):
         assert setup.resolve(Acknowledged(stale)) == []
     confirm = worker_pb2.Confirm(sequence=3, stale_execution_ids=[6, 5_001, 7_000])

@@ -16,6 +16,7 @@ tenant is identified by its interned id and that of its namespace. If the sweep 
 a window, on all replicas alike.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import nsmallest
 from typing import NamedTuple
@@ -88,7 +89,7 @@ def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
         return
     columns, sessions = context.catalog.columns(succeeded["profile"]), succeeded["session"]
     for pool, in_pool in _by_pool(columns, sorted(watched.keys() & map(_pool_of, columns.counts))):
-        counts = arrays.counts_by_value(sessions[in_pool])
+        counts = Counter(sessions[in_pool].tolist())
         for session in sorted(counts.keys() & watched[pool].keys()):
             outliers.set_windows(session, pool, _with_successes(watched[pool][session], counts[session] * _ONE))
         for session, ejection in sorted(outliers.ejections.by_pool.get(pool, {}).items()):

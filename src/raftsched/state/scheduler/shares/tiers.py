@@ -248,7 +248,8 @@ class Division:
         rows[:, LEDGER], rows[:, CHARGED_MS] = self._ledger_keys[ledger], now_ms
         rows[:, WEIGHT] = np.maximum(rows[:, WEIGHT], 1)
         # The lanes of a handler's small and large payloads have one key. NumPy does not say which write would last.
-        distinct = arrays.last_positions(keys)
+        order = keys.argsort()
+        distinct = np.maximum.reduceat(order, arrays.run_starts(keys[order]))
         positions = self._accounts.open(keys := keys[distinct])
         before = table.rows.take(positions, axis=0)
         table.rows[positions] = rows.take(distinct, axis=0)
