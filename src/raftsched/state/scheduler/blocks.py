@@ -134,21 +134,27 @@ class ReadyBlocks:
 
     def flush(self, statuses: Statuses) -> None:
         """Deletes the empty blocks and rewrites the sparse ones. Call it when a command has written its executions."""
-        rewritten = 0
-        for handle in sorted(self._sparse):
-            block = self._blocks[handle]
-            key = keys.pack_id(block.head.number)
+        if not self._sparse:
+            return
+        blocks, self._sparse = [self._blocks[handle] for handle in sorted(self._sparse)], set()
+        kept = self._pending_records([block.head.number for block in blocks if block.live][:MOST_REWRITTEN], statuses)
+        for block in blocks:
             if not block.live:
-                self._writer.delete(self._table, key)
-                del self._blocks[handle]
-            elif rewritten < MOST_REWRITTEN:
-                rewritten += 1
-                (value,) = self._writer.get_all(self._table, [key])
-                records = np.frombuffer(value, READY, offset=BLOCK_HEAD.size)
-                is_pending = statuses(arrays.ints(records["execution"])) == int(ExecutionState.PENDING)
+                self._writer.delete(self._table, keys.pack_id(block.head.number))
+                del self._blocks[block.head.number & _HANDLE_MASK]
+            elif block.head.number in kept:
                 block.head = block.head._replace(rewrite_at=block.live // SPARSE)
-                self._write(block.head, records.compress(is_pending))
-        self._sparse.clear()
+                self._write(block.head, kept[block.head.number])
+
+    def _pending_records(self, numbers: list[int], statuses: Statuses) -> dict[int, Records]:
+        """Reads these blocks. It asks for all statuses at once, because each call searches the whole pointer log."""
+        if not numbers:
+            return {}
+        values = self._writer.get_all(self._table, [*map(keys.pack_id, numbers)])
+        parts = [np.frombuffer(value, READY, offset=BLOCK_HEAD.size) for value in values]
+        found = statuses(np.concatenate([arrays.ints(part["execution"]) for part in parts]))
+        masks = np.split(found == int(ExecutionState.PENDING), np.cumsum([*map(len, parts)])[:-1])
+        return {number: part.compress(mask) for number, part, mask in zip(numbers, parts, masks, strict=True)}
 
     def _write(self, head: ReadyBlockHead, records: Records) -> None:
         value = BLOCK_HEAD.pack(head.ready_ms, head.rewrite_at, head.suspicion) + records.tobytes()

@@ -18,6 +18,8 @@ from heapq import nsmallest
 from itertools import filterfalse
 from operator import invert
 
+import numpy as np
+
 from raftsched.model.limits import ALL_HANDLERS, DEFAULT_LIMIT_TENANT
 from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
@@ -254,13 +256,13 @@ class Limits:
         """Returns those `wanted` slots of circuits that cover any of the profiles, with the profiles' positions."""
         handlers, tenants = profiles["handler"], profiles["tenant"]
         columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
-        found = [(slot, one == slot) for one in columns for slot in arrays.distinct(one).tolist() if slot in wanted]
-        # A pair's slot needs 65 bits, so its complement is compared instead.
-        pairs = (handlers << 32 | tenants).view("u8")
-        found += [
-            (slot, pairs == pairs.dtype.type(~slot)) for slot in sorted(wanted.keys() & map(invert, pairs.tolist()))
-        ]
-        return [(slot, is_own.nonzero()[0]) for slot, is_own in found]
+        found = [(slot, own) for column in columns for slot, own in arrays.positions_by_value(column) if slot in wanted]
+        # A pair's slot needs 65 bits, so the column has its complement.
+        pairs = handlers << 32 | tenants
+        is_wanted = bytes(map(wanted.__contains__, map(invert, pairs.view("u8").tolist())))
+        (covered,) = np.frombuffer(is_wanted, np.bool_).nonzero()
+        by_pair = {~(pair % (1 << 64)): covered[own] for pair, own in arrays.positions_by_value(pairs[covered])}
+        return found + sorted(by_pair.items())
 
     def _charge_circuits(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
         found = self.positions_by_slot(profiles, self.circuits.tripped)

@@ -17,7 +17,6 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, reduce
-from itertools import accumulate, pairwise, repeat
 
 import numpy as np
 from numpy.typing import NDArray
@@ -43,10 +42,11 @@ META_UNINDEXED = b"unindexed_executions"
 _SECTION = 1 << SECTION_BITS
 _ALL_BITS = (1 << _SECTION) - 1
 _KEY = struct.Struct(">BQ")
+_KEY_FIELDS = np.dtype([("tag", "u1"), ("number", ">i8")])
 _BOUNDS = struct.Struct(">QQ")
 _BOUNDS_TAG = 128
-# Time bounds that enclose no time, and a value that is no index state.
-_NO_BOUNDS, _UNCHANGED = ((1 << 63) - 1, 0), 255
+# Time bounds that enclose no time.
+_NO_BOUNDS = (1 << 63) - 1, 0
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
@@ -125,27 +125,30 @@ class IndexBuffer:
         starts = arrays.run_starts(ids >> SECTION_BITS)
         sections = arrays.distinct(ids[starts] >> SECTION_BITS)
         positions = sections.searchsorted(ids >> SECTION_BITS)
-        # A row for each section, with its executions in the order of a bitmap's bits. Later batches overwrite earlier.
-        new_states = np.full((len(sections), _SECTION), _UNCHANGED, np.uint8)
-        columns = _SECTION - 1 - ids % _SECTION
-        for start, stop in pairwise(accumulate((len(its_ids) for its_ids, _, _ in noted), initial=0)):
-            new_states[positions[start:stop], columns[start:stop]] = index_states[start:stop]
+        latest = arrays.last_positions(ids)
         bounds_ms = np.full((len(sections), 2), _NO_BOUNDS, np.int64)
         np.minimum.at(bounds_ms[:, 0], positions, times_ms)
         np.maximum.at(bounds_ms[:, 1], positions, times_ms)
         with self._writer.uncounted():
-            self._set_states(sections, new_states, np.bincount(index_states).nonzero()[0].tolist())
+            self._set_states(sections, positions[latest], ids[latest], index_states[latest])
             for bits in BOUNDS_BITS:
                 self._widen_bounds(bits, sections, bounds_ms)
 
-    def _set_states(self, sections: Ints, new_states: NDArray[np.uint8], present: Sequence[int]) -> None:
-        cursor, unchanged = self._writer.cursor(self._table), np.packbits(new_states == _UNCHANGED, axis=1)
+    def _set_states(self, sections: Ints, positions: Ints, ids: Ints, index_states: Ints) -> None:
+        """Takes distinct executions, each with the position of its section and its new index state."""
+        # Each execution's byte in the sections' joined bitmaps, and its bit there.
+        offsets = (positions << SECTION_BITS | ~ids & _SECTION - 1) >> 3
+        bits = (1 << (ids & 7)).astype(np.uint8)
+        cursor, unchanged = self._writer.cursor(self._table), np.full(len(sections) * _SECTION // 8, 255, np.uint8)
+        np.subtract.at(unchanged, offsets, bits)
         for index_state in INDEX_STATES:
             first, last = _KEY.pack(index_state, sections.item(0)), _KEY.pack(index_state, sections.item(-1))
-            if index_state in present or (cursor.set_range(first) and cursor.key() <= last):
+            (own,) = (index_states == index_state).nonzero()
+            if len(own) or (cursor.set_range(first) and cursor.key() <= last):
                 with self._editing(index_state, sections, bytes(_SECTION // 8)) as bitmaps:
-                    bitmaps &= unchanged
-                    bitmaps |= np.packbits(new_states == index_state, axis=1)
+                    joined = bitmaps.ravel()
+                    joined &= unchanged
+                    np.add.at(joined, offsets[own], bits[own])
 
     def _widen_bounds(self, bits: int, sections: Ints, bounds_ms: Ints) -> None:
         starts = arrays.run_starts(numbers := sections >> (bits - SECTION_BITS))
@@ -157,17 +160,18 @@ class IndexBuffer:
     @contextmanager
     def _editing(self, tag: int, numbers: Ints, empty: bytes) -> Iterator[NDArray[np.uint8]]:
         """Yields rows as a matrix of bytes, and stores the changed ones. A missing row has the value `empty`."""
-        row_keys = list(map(_KEY.pack, repeat(tag), numbers.tolist()))
-        stored = [value or empty for value in self._writer.get_each(self._table, row_keys)]
-        joined = bytearray().join(stored)
-        yield np.frombuffer(joined, np.uint8).reshape(len(stored), -1)
-        each = zip(row_keys, id_columns.split(joined, len(empty)), stored, strict=True)
-        changed = {key: value for key, value, before in each if value != before}
-        for key in [key for key, value in changed.items() if value == empty]:
-            self._writer.delete(self._table, key)
-            del changed[key]
-        if changed:
-            self._writer.put_many_noted(self._table, list(changed), changed.values())
+        fields = np.empty(len(numbers), _KEY_FIELDS)
+        fields["tag"], fields["number"] = tag, numbers
+        row_keys, row_type = fields.view(f"V{_KEY.size}"), f"V{len(empty)}"
+        stored = b"".join([value or empty for value in self._writer.get_each(self._table, row_keys.tolist())])
+        before = np.frombuffer(stored, np.uint8).reshape(len(numbers), -1)
+        yield (after := before.copy())
+        words = after.view(np.int64)
+        is_changed = (words != before.view(np.int64)).any(axis=1)
+        is_kept = is_changed & (words != np.frombuffer(empty, np.int64)).any(axis=1)
+        self._writer.delete_many(self._table, row_keys[is_changed & ~is_kept].tolist())
+        values = after.view(row_type).ravel()[is_kept].tolist()
+        self._writer.put_many_noted(self._table, row_keys[is_kept].tolist(), values)
 
 
 def _states_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:

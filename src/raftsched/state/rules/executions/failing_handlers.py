@@ -114,7 +114,7 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
     eased = [slot for slot, _ in found if slot in circuits.tripped]
     for slot, own in found:
         circuit = circuits.by_slot[slot]
-        if _is_clear(circuit, circuit.session_lead) and (sessions[own] != circuit.session).any():
+        if _is_clear(circuit, circuit.session_lead) and sessions[own].tolist().count(circuit.session) < len(own):
             # One worker has failed at what another can do.
             remove_circuits(context, [slot])
             continue
