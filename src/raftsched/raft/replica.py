@@ -104,7 +104,7 @@ class Replica:
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
         self._queue = CommandQueue(max_ops=config.queue_max_ops, max_bytes=config.queue_max_bytes)
-        self._commits = StateCommits(config, machine)
+        self._commits = StateCommits(config, machine, clock)
 
         reconcile(log, machine)
         self._roster = Roster(config, transport, self._on_members_changed)

@@ -5,12 +5,14 @@ survives a power loss, which limits log compaction.
 """
 
 from raftsched.raft.config import RaftConfig
-from raftsched.raft.ports import StateMachine
+from raftsched.raft.ports import Clock, StateMachine
 
 # Once BUSY_OPS written rows or BUSY_EXECUTIONS changes of executions are uncommitted and entries keep coming, the
 # commit is delayed for up to BUSY_INTERVALS times `state_commit_interval_ms`. That saves disk writes: later entries
 # often change the same pages again, and a commit writes each page only once.
 BUSY_OPS, BUSY_EXECUTIONS, BUSY_INTERVALS = 10_000, 500, 4
+# On a slow machine or disk, that delay is instead this many times as long as the last commit, up to MOST_INTERVALS.
+DELAY_PER_COMMIT, MOST_INTERVALS = 30, 10
 
 
 class StateCommits:
@@ -24,10 +26,11 @@ class StateCommits:
     `_safe_index`.
     """
 
-    def __init__(self, config: RaftConfig, machine: StateMachine) -> None:
+    def __init__(self, config: RaftConfig, machine: StateMachine, clock: Clock) -> None:
         self._interval_s = config.state_commit_interval_ms / 1000
         self._max_ops = config.state_commit_max_ops
-        self._machine = machine
+        self._machine, self._clock = machine, clock
+        self._busy_delay_s = BUSY_INTERVALS * self._interval_s
         # When the oldest uncommitted entry was applied (None: there is none), and when the newest was.
         self._dirty_since_s: float | None = None
         self._applied_s = 0.0
@@ -72,7 +75,10 @@ class StateCommits:
             return
         if self.due_s(is_idle=is_idle) > now_s and self._machine.dirty_ops < self._max_ops:
             return
+        began_s = self._clock.monotonic()
         self._machine.commit()
+        delay_s = DELAY_PER_COMMIT * (self._clock.monotonic() - began_s)
+        self._busy_delay_s = min(max(BUSY_INTERVALS * self._interval_s, delay_s), MOST_INTERVALS * self._interval_s)
         self._dirty_since_s = None
         self._is_requested = False
         self._safe_index, self._last_index = self._last_index, self._machine.committed_index
@@ -86,4 +92,4 @@ class StateCommits:
         is_busy = self._machine.dirty_ops >= BUSY_OPS or self._machine.dirty_executions >= BUSY_EXECUTIONS
         if self._is_requested or not is_busy:
             return self._dirty_since_s + self._interval_s
-        return min(self._applied_s + self._interval_s, self._dirty_since_s + BUSY_INTERVALS * self._interval_s)
+        return min(self._applied_s + self._interval_s, self._dirty_since_s + self._busy_delay_s)

@@ -239,7 +239,7 @@ class Accounts:
         positions = arrays.id_range(0, int(sizes.sum())) + (starts + sizes - stops).repeat(sizes)
         records = np.empty((len(positions), 1 + COLUMNS), arrays.STORED_INT)
         records[:, 0], records[:, 1:] = self.table.keys[positions], self.table.rows.take(positions, axis=0)
-        packed = records.tobytes()
+        packed = records.view(np.uint8).ravel().data
         offsets = (stops * (1 + COLUMNS) * arrays.STORED_INT.itemsize).tolist()
         values = [packed[start:stop] for start, stop in zip([0, *offsets], offsets, strict=False)]
         writer, table = self._writer, self._writer.tables.share_accounts
