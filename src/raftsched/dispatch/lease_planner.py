@@ -17,7 +17,7 @@ from operator import attrgetter
 from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.credit_split import lease_caps
 from raftsched.dispatch.fire_loop import READY_ENOUGH
-from raftsched.dispatch.placement import Division, Placement, Work, free_slots_first
+from raftsched.dispatch.placement import Division, Placement, Work
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
@@ -95,6 +95,8 @@ class LeasePlanner:
         self._resized: dict[Stream, None] = {}
         # A failed SetSlots is not repeated before this time.
         self._resize_from_s = -math.inf
+        # The number of the latest plan.
+        self._plans = 0
         # The groups that the latest plan with leases has asked for.
         self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
@@ -228,6 +230,7 @@ class LeasePlanner:
     def note_response(self, stream_id: int) -> None:
         if stream := self._streams.get(stream_id):
             self._unconfirmed.pop(stream, None)
+            stream.heard_for_plan = self._plans + 1
             if stream.is_silent:
                 stream.is_silent = False
                 self._update_availability(stream)
@@ -314,6 +317,7 @@ class LeasePlanner:
         if self._is_stopped:
             return []
         self.awaited_since_s = self.paced_since_s = now_s = self._clock.monotonic()
+        self._plans += 1
         self._review(now_s)
         self._find_silent(now_s)
         self._placement.planned.clear()
@@ -504,12 +508,12 @@ class LeasePlanner:
     ) -> dict[Stream, int]:
         """Returns the streams' limits, as far as the round has room.
 
-        Unless the work was divided, it takes those that have waited longest, until their free slots cover `wanted`.
+        Unless the work was divided, it takes them in turn, until their free slots cover `wanted`.
         """
         chosen: dict[Stream, int] = {}
         free_slots = total = 0
         counts = division.counts
-        for stream in free_slots_first(self._admitted(group, self._clock.monotonic())) if counts is None else counts:
+        for stream in self._in_turn(group) if counts is None else counts:
             if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
             limit = min(limit, self._caps.get(stream, limit))
@@ -527,6 +531,17 @@ class LeasePlanner:
             if free_slots >= wanted and not counts:
                 break
         return chosen
+
+    def _in_turn(self, group: Group) -> Iterable[Stream]:
+        """Returns the admitted streams, longest waiting first. While rounds are full, two criteria come before that.
+
+        Free slots go before mere prefetch. Then come the workers that this round responds to anyway, since their leases
+        need no further message. Heartbeats bring each worker into that position.
+        """
+        streams = self._admitted(group, self._clock.monotonic())
+        if self._full_since_s == math.inf:
+            return streams
+        return sorted(streams, key=lambda one: (not one.free_slots, (one.whole or one).heard_for_plan != self._plans))
 
     def _covered_by(self, stream: Stream, limit: int) -> int:
         """Returns how many of the wanted executions a chosen stream accounts for."""

@@ -245,20 +245,6 @@ class Placement:
         self._absences = {one: absence for one, absence in self._absences.items() if one in self._machine.sessions}
 
 
-def free_slots_first(streams: Iterator[Stream]) -> Iterator[Stream]:
-    """Yields the streams that ask only for prefetch after the others.
-
-    A node that cannot serve all workers would otherwise spend many of its leases on topping up busy ones.
-    """
-    busy = []
-    for stream in streams:
-        if stream.free_slots:
-            yield stream
-        else:
-            busy.append(stream)
-    yield from busy
-
-
 def _sample(offers: Iterator[tuple[Stream, int]], count: int) -> dict[Stream, int]:
     """Returns the first streams with their free slots, until there are two slots to choose from for each execution."""
     sample, total = {}, 0

@@ -59,6 +59,8 @@ class Stream:
     is_home: bool = False
     # Whether the worker's response to a lease is overdue.
     is_silent: bool = False
+    # The number of the first plan after the worker's latest message.
+    heard_for_plan: int = 0
     pooled: "Stream | None" = None
     whole: "Stream | None" = None
     # For credit_split.py: this part's completions until `counted_s`, in all and with exponential decay.
