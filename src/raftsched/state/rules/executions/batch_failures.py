@@ -17,6 +17,7 @@ from raftsched.state.rules.executions import (
     keyed_probes,
     outlier_detection,
     run_times,
+    stray_failures,
 )
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
@@ -45,13 +46,21 @@ def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], 
         _fail_or_spare(context, ended.where(~is_cancelled), picked(errors, others), picked(details, others))
 
 
+def _count(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> list[int]:
+    """Counts failures against their workers and in their circuits. Returns the positions of the spared ones."""
+    if not (counted := stray_failures.counted(context, ended)):
+        return []
+    ended, details = ended.take(arrays.ints(counted)), picked(details, counted)
+    outlier_detection.note_failures(context, ended, details)
+    return [counted[at] for at in failing_handlers.count_failures(context, ended, details)]
+
+
 def _fail_or_spare(
     context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]
 ) -> None:
     """Records a failure under an open circuit breaker as a snooze for the job's backoff, which costs no attempt."""
-    outlier_detection.note_failures(context, ended, details)
     is_charged = np.ones(len(ended), np.bool_)
-    for at in failing_handlers.count_failures(context, ended, details):
+    for at in _count(context, ended, details):
         is_charged[at] = False
         execution, one = ended.ids.item(at), rows.ExecutionRow.unpack(execution_row := ended.row(at))
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])

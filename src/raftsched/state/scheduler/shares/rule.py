@@ -9,6 +9,8 @@ from raftsched.store.arrays import Ints, Mask
 
 # Fractions of a slot are counted in these parts.
 WHOLE = 1 << 10
+# The members together make this many further bids at first, which costs less than ranking all bids a second time.
+_SPARE_BIDS = 512
 _KEY_BITS = 62
 _NEVER = 1 << _KEY_BITS
 
@@ -53,7 +55,7 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
     shares = _shares(members, starts, wanted, slots_per_lease)
     may_prefetch = ~members.may_be_long & (members.running * WHOLE < shares) & (slots_per_lease < WHOLE)
     per_weight = 2 * WHOLE * wanted // np.add.reduceat(members.weight, starts)
-    bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2)
+    bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2 + _SPARE_BIDS // len(most))
     counts = np.where(is_open, bids, most)
     while np.count_nonzero(is_open):
         counts = np.where(is_open, _winners(members, shares, may_prefetch, counts * is_open, wanted), counts)
