@@ -234,3 +234,18 @@ def test_a_retry_returns_if_the_other_worker_is_full_or_gone(fleet: Fleet, slots
     fleet.frozen = {1}
     assert fleet.lease() <= longest_s
     assert fleet.loads() == [20, 1]
+
+
+def test_full_rounds_prefer_free_slots_and_then_the_workers_that_have_just_reported(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftsched.dispatch.lease_planner.LEASE_LIMIT", 10)
+    first, busy, quiet, heard = (fleet.add(0, 10) for _ in range(4))
+    fleet.planners[0].credit(busy, 10, prefetch=10)
+    fleet.node.create(100)
+    fleet.node.fire()
+    for _ in range(4):
+        fleet.run_round()
+        for session in (busy, heard):
+            fleet.planners[0].note_response(session)
+    assert [one.session for one in fleet.leases] == [first, heard, quiet, busy]

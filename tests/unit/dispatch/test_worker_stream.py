@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raftsched.dispatch import worker_stream
-from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE, MAX_ITEMS
+from raftsched.dispatch.worker_messages import FAILED_AT_ONCE, MAX_ITEMS
 from raftsched.model.errors import (
     InvalidField,
     OutcomeUnknown,
@@ -138,7 +138,7 @@ async def test_a_message_about_very_many_blocks_of_one_execution_is_a_few_comman
     ]
     await setup.stream.handle(WorkerMessage(ack=worker_pb2.Ack(sequence=3, leases=leases)))
     commands = setup.core.submitted.commands
-    assert [len(command.ack.blocks) for command in commands] == [COMPLETED_AT_ONCE] * (MAX_ITEMS // COMPLETED_AT_ONCE)
+    assert [len(command.ack.blocks) for command in commands] == [4_000, 4_000, 2_000]
     assert [block.token for command in commands for block in command.ack.blocks] == [*range(1, MAX_ITEMS + 1)]
 
 

@@ -12,7 +12,7 @@ from raftsched.raft.config import RaftConfig
 from raftsched.raft.progress import Mode, Progress
 from raftsched.raft.reads import ReadBarriers
 from raftsched.raft.state_commits import BUSY_EXECUTIONS, BUSY_OPS, StateCommits
-from tests.unit.raft.support import ChainMachine
+from tests.unit.raft.support import ChainMachine, SimClock
 from tests.waiting import DEADLINE_S
 
 
@@ -97,7 +97,7 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
     tmp_path: Path,
 ) -> None:
     machine = ChainMachine(tmp_path / "state.json")
-    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine)
+    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, SimClock())
 
     def apply(now_s: float) -> None:
         machine.apply_entry(machine.applied_index + 1, 1, b"")
@@ -134,13 +134,34 @@ def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader
     tmp_path: Path, last_applied_s: float, is_read: bool, due_s: float, dirty: tuple[int, int]
 ) -> None:
     machine = ChainMachine(tmp_path / "state.json")
-    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine)
+    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, SimClock())
     machine.dirty_ops, machine.dirty_executions = dirty
     commits.applied(1.0)
     commits.applied(last_applied_s)
     if is_read:
         commits.request()
     assert commits.due_s(is_idle=False) == pytest.approx(due_s)
+
+
+@pytest.mark.parametrize(("commit_s", "delay_s"), [(0.01, 0.8), (0.05, 1.5), (3.0, 2.0)])
+def test_a_slow_commit_delays_the_next_of_a_busy_state_unless_a_reader_waits(
+    tmp_path: Path, commit_s: float, delay_s: float
+) -> None:
+    class SlowMachine(ChainMachine):
+        def commit(self) -> None:
+            clock.now_s += commit_s
+            super().commit()
+
+    clock, machine = SimClock(), SlowMachine(tmp_path / "state.json")
+    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, clock)
+    commits.applied(0.0)
+    commits.poll(1.0, is_idle=True)
+    machine.dirty_ops = BUSY_OPS
+    commits.applied(10.0)
+    commits.applied(20.0)
+    assert commits.due_s(is_idle=False) == pytest.approx(10 + delay_s)
+    commits.request()
+    assert commits.due_s(is_idle=False) == pytest.approx(10.2)
 
 
 def test_progress_allows_one_probe_and_then_a_window() -> None:

@@ -107,8 +107,9 @@ class BlockWriter(BlockReader):
         self._table, self._references = writer.tables.execution_blocks, writer.tables.block_references
         # The highest number in the table, or 0 if it is empty. `_put_row` and `delete` keep it current.
         self.newest = self._find_newest()
-        # A fair lease reads one row each from about as many blocks as there are tenants, and the next lease reads the
-        # same blocks. This caches those without errors. Invariant: `_put_row` and `delete` drop the block they change.
+        # Until a backlog is in the execution cache, a fair lease reads one row each from about as many blocks as there
+        # are tenants, and the next lease reads the same blocks. This caches those without errors. Invariant: `_put_row`
+        # and `delete` drop the block they change.
         self._row_cache: dict[int, ExecutionBlock] = {}
         # The bytes that have entered that cache since it was last emptied.
         self._row_cache_bytes = 0
