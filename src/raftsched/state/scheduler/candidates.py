@@ -23,7 +23,7 @@ from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, Tena
 from raftsched.state.scheduler.throttles import Waiter
 from raftsched.store import arrays
 
-# A window has this many more tenants than the priority gets executions.
+# A window has this many more tenants than the priority gets slots.
 SPARE_TENANTS = 128
 _FIRST_ENTRY = itemgetter(slice(ENTRY_BYTES))
 
@@ -74,6 +74,15 @@ class Window:
     def unseen(self) -> int:
         """The most tenants that compete outside the window."""
         return 0 if self.is_complete else len(self.ready.tenants) - len(self.tenants)
+
+    def extend_for(self, count: int, *, slots: int) -> None:
+        """Extends the window for `count` executions, of which `slots` start at once.
+
+        Each slot can go to another tenant. Prefetched executions are short, so for them enough lanes suffice.
+        """
+        self.extend_to(slots + SPARE_TENANTS)
+        if sum(map(len, self.lanes)) < count + SPARE_TENANTS:
+            self.extend_to(count + SPARE_TENANTS)
 
     def extend_to(self, size: int) -> None:
         ready, misses = self.ready, 0

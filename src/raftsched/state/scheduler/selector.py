@@ -6,7 +6,7 @@ from functools import partial
 import numpy as np
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.scheduler import breaker_probes, candidates, key_queues
+from raftsched.state.scheduler import breaker_probes, key_queues
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
@@ -123,7 +123,7 @@ class Selector:
         for window, count in zip(windows, granted.tolist(), strict=True):
             # A priority without a slot can still get one from a limit that it waits for.
             if count or allowance.limited or allowance.has_default:
-                window.extend_to(count + candidates.SPARE_TENANTS)
+                window.extend_for(count, slots=count * max(0, self._left - self._prefetch) // self._left)
             if count and (moved := window.cursors()):
                 cursors[self._place(window.ready, window.rank)] = moved
             if count and allowance.weights and not window.is_complete:

@@ -70,6 +70,16 @@ def test_a_weight_holds_among_more_tenants_than_a_lease_compares(node: Node, mon
     assert Worker(node, 2).run(80_000)["heavy"] == pytest.approx(0.5, abs=0.1)
 
 
+def test_prefetch_is_shared_among_more_tenants_than_a_lease_compares(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", 2)
+    for tenant in "abcdefgh":
+        for handler in "wxyz":
+            add_backlog(node, tenant, 20, 100, tenant=tenant, handler=handler)
+    assert Worker(node, 8, prefetch=16).run(5_000) == pytest.approx(dict.fromkeys("abcdefgh", 1), abs=0.15)
+
+
 def test_with_equal_run_times_the_lower_priorities_share_a_tenth(node: Node) -> None:
     for priority in (0, 2, 9):
         add_backlog(node, str(priority), 60, 1_000, priority=priority)
