@@ -49,7 +49,7 @@ class Fleet:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
         self.planners = [LeasePlanner(machine=node.machine, submit=self.submitted, clock=self.clock) for _ in range(3)]
         self.workers: list[Worker] = []
-        self.nodes, self.run_ms, self.succeeded = 1, 500, 0
+        self.nodes, self.run_ms, self.succeeded, self.usual_failures = 1, 500, 0, 0
         self.failure: dict[str, Any] = {}
         self.ever_ejected: set[int] = set()
         self.ever_blamed: set[int] = set()
@@ -59,8 +59,9 @@ class Fleet:
         worker = Worker(session, self.planners[session % self.nodes], fails, slots)
 
         def start(leased: Leased) -> None:
-            for execution, job in zip(leased.executions, map(self.node.machine.profile, leased.profiles), strict=True):
-                failed = worker.fails(job)
+            jobs = map(self.node.machine.profile, leased.profiles)
+            for execution, attempt, job in zip(leased.executions, leased.attempts, jobs, strict=True):
+                failed = attempt <= self.usual_failures or worker.fails(job)
                 worker.running.append((self.node.now_ms + self.run_ms * (not failed), leased.token, execution, failed))
                 worker.started[job.handler] += 1
 
@@ -181,7 +182,9 @@ def test_the_only_ready_job_does_not_lose_all_its_attempts_to_probes(fleet: Flee
     fleet.send(5, max_attempts=1)
     fleet.run(0.3)
     fleet.send(1)
-    fleet.run(9)
+    for _ in range(9):
+        fleet.run(0.3)
+        fleet.skip(10_000)
     assert (bad.started["mail"], fleet.dead_letters) == (5 + 2, 5)
 
 
@@ -298,6 +301,29 @@ def test_ejected_workers_leave_the_probes_of_a_breaker_to_a_healthy_one(fleet: F
     fleet.add(slots=1)
     fleet.run(10)
     assert fleet.succeeded >= 5
+
+
+def test_a_worker_that_takes_no_work_does_not_keep_a_breaker_closed(fleet: Fleet) -> None:
+    fleet.node.do(command_pb2.PutLimit(scope=LIMIT_SCOPE_HANDLER, name="*", circuit_breaker=True))
+    fleet.node.open_session(ttl_ms=HOUR_MS)
+    fleet.add_many(4, always)
+    fleet.send(200)
+    fleet.run(0.5)
+    assert fleet.node.machine.queues.limits.circuits.open_slots()
+
+
+def test_workers_are_readmitted_although_each_first_attempt_fails(fleet: Fleet) -> None:
+    fleet.usual_failures, fleet.run_ms = 1, 1_000
+    fleet.add_many(4)
+    fleet.add(slots=0)
+    fleet.send(40)
+    fleet.run(0.3)
+    fleet.add()
+    assert len(fleet.ejected()) == 4
+    for _ in range(7):
+        fleet.run(2)
+        fleet.send(40)
+    assert (fleet.blamed(), fleet.dead_letters) == (set(), 0)
 
 
 def test_an_outage_ejects_nobody_beside_a_worker_that_is_full_of_older_jobs(fleet: Fleet) -> None:

@@ -1,7 +1,8 @@
 """Chooses the executions with which a lease probes an ejected worker (scheduler/outliers.py).
 
 The head of the queue would be a poor probe. It is usually a retry of what this worker has failed, and would lose all
-its attempts to probes. Or it is a bad job, which would hide the worker's recovery.
+its attempts to probes. Or it is a bad job, which would hide the worker's recovery. So a probe is one of the executions
+that have failed least, but no last retry, and tenants take turns.
 """
 
 from collections.abc import Callable
@@ -10,6 +11,7 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.executions import usual_failures
 from raftsched.state.scheduler.limits import handler_slot, lane_slots
 from raftsched.state.scheduler.outliers import earliest_lease_ms
 from raftsched.state.scheduler.selection import Taker
@@ -35,24 +37,26 @@ def take_probes(
 ) -> ExecutionBatch | None:
     """Removes the probes that are due from the ready queue, and sets the time of the next.
 
-    A partially ejected worker gets first attempts that may be retried, as many as `fitting` allows. Otherwise the probe
-    is one of the executions that have failed least, and tenants take turns.
+    A partially ejected worker gets first attempts whose failure does no harm, as many as `fitting` allows.
     """
     outliers, now_ms = context.outliers, context.now_ms
     ejection = outliers.ejections.by_pool[pool][session]
     if now_ms < earliest_lease_ms(ejection) or not (found := _candidates(context, session, queue, handlers)):
         return None
+    profiles = context.catalog.columns(found["profile"]).settings()
+    baseline = context.limits.circuits.baselines.get(handler_slot(profiles[0].handler))
+    is_first, has_retry = found["failures"] == 0, found["failures"] + 1 < [one.message.max_attempts for one in profiles]
     if ejection.gets_first_attempts and ejection.fill_ms <= now_ms:
-        profiles = context.catalog.columns(found["profile"]).settings()
-        baseline = context.limits.circuits.baselines.get(handler_slot(profiles[0].handler))
         outliers.note_fill(session, pool, now_ms, baseline.mean_run_ms if baseline else 0)
-        if new := found.where((found["failures"] == 0) & [one.message.max_attempts > 1 for one in profiles]):
+        if new := found.where(is_first & has_retry & [not one.max_elapsed_ms for one in profiles]):
             return _take(context, new.part(0, fitting(new)))
     if now_ms < ejection.probe_ms:
         return None
     outliers.note_probe(session, pool, now_ms)
-    if found.ids.tolist() == [ejection.execution] and ejection.probes % 2:
-        # Backoffs double like the probes' intervals, so the head of a key could lose all its attempts to this worker.
+    # Usual failures happen on any worker and cannot show a recovery, so every second probe has them behind it.
+    usual = usual_failures.of(baseline) if baseline and ejection.probes % 2 else 0
+    is_due_to_succeed = (found["failures"] == usual) & ~is_first
+    if not (found := found.where(is_due_to_succeed) or found.where(is_first | has_retry)):
         return None
     found = found.where(found["failures"] == found["failures"].min())
     tenants = context.catalog.columns(found["profile"])["tenant"]

@@ -2,7 +2,7 @@
 
 The oldest executions may be bad jobs, which would keep the breaker open. Probes therefore come in threes: the newest
 execution, the oldest, and one of a series that spreads evenly over the backlog. Jobs that usually need retries succeed
-first among the oldest. The first three probes leave that one out, because only new executions confirm an outage. After
+first among the oldest. The first three probes omit the oldest, because only new executions confirm an outage. After
 a success, the next probe comes from the same place.
 """
 

@@ -74,7 +74,7 @@ class Cursors:
 
     @contextmanager
     def preserved(self) -> Iterator[None]:
-        """Surrounds the loading of the ready queues, during which a priority may be empty for a moment."""
+        """Keeps all cursors while the ready queues load, although a priority may be empty for a moment."""
         cursors, self._cursors = self._cursors, {}
         yield
         self._cursors = cursors

@@ -92,6 +92,13 @@ class KeyQueues:
             if present := [*filter(queues.__contains__, keys)]:
                 self._note(rank, present)
 
+    def _of_peers(self, rank: int) -> list[dict[int, lanes.Entries]]:
+        """Returns the peers' key queues of this and higher priorities.
+
+        A lower priority could otherwise keep the key busy, so that no worker would drain for a suspect.
+        """
+        return [queues for peer in self.peers() for own, queues in peer._waiters.copy().items() if own <= rank]
+
     def _note_with_peers(self, rank: int, keys: Collection[int]) -> None:
         self._note(rank, keys)
         for peer in self.peers():
@@ -123,7 +130,7 @@ class KeyQueues:
         after: list[lanes.Entries] = []
         for rank, changed in self._changed.items():
             queues, admitted = self._waiters[rank], self._admitted[rank]
-            elsewhere = [] if overtakes else [peer._waiters[rank] for peer in self.peers() if rank in peer._waiters]
+            elsewhere = [] if overtakes else self._of_peers(rank)
             for key, earlier in changed.items():
                 self._allow_preemption()
                 before.append(earlier)
@@ -177,8 +184,8 @@ class KeyQueues:
 
     def first_before_blocked(self, rank: int, key: int) -> int:
         """Returns the first execution of a key queue, here or in a peer, or 0 if all waiters here are admitted."""
-        parts = (self, *self.peers()) if key in self._admitted.get(rank, ()) else ()
-        return min(filter(None, [lanes.oldest(part.waiters(rank, key, 1).tobytes()) for part in parts]), default=0)
+        parts = (self._waiters.get(rank, {}), *self._of_peers(rank)) if key in self._admitted.get(rank, ()) else ()
+        return min(filter(None, [lanes.oldest(part.get(key, b"")) for part in parts]), default=0)
 
     def size(self, rank: int, key: int) -> int:
         return len(self._waiters.get(rank, {}).get(key, b"")) // WAITER_BYTES

@@ -88,7 +88,7 @@ class Outliers:
         self.set_windows(session, pool, {})
 
     def note_probe(self, session: int, pool: HandlerPool, now_ms: int) -> None:
-        """Records that a probe was leased, and sets the time of the next."""
+        """Records that a probe was due, and sets the time of the next."""
         ejection = self.ejections.by_pool[pool][session]
         probes = ejection.probes + 1
         probe_ms = now_ms + _doubled(FIRST_PROBE_MS, probes, LONGEST_PROBE_MS)

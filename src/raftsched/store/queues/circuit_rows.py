@@ -33,6 +33,8 @@ class Baseline:
     # How many of them all had failed before, and the sum of those failures.
     retried: int = 0
     retries: int = 0
+    # The failures that have passed as usual since the latest slowed or retried success.
+    excused: int = 0
     # The latest success: its time, its session, and the time from its lease to its report.
     at_ms: int = 0
     session: int = 0

@@ -73,6 +73,18 @@ def test_a_suspect_keeps_one_place(node: Node, limit: int, beside: tuple[int, ..
     assert node.lease(session).jobs == (limit + 1,)
 
 
+def test_a_lower_priority_does_not_take_the_place_of_a_suspect(node: Node) -> None:
+    node.do(keyed(1, handler="update", priority=9))
+    node.fire()
+    crash_with_all(node, 2)
+    node.do(keyed(1))
+    node.fire()
+    assert not node.lease(session := open_with(node, "h")).jobs
+    assert node.machine.first_of_key(0, 1) == 1
+    node.do(command_pb2.CancelJob(job=1))
+    assert node.lease(session).jobs == (2,)
+
+
 def test_a_key_goes_on_once_its_poison_job_is_a_dead_letter(node: Node) -> None:
     node.do(keyed(3))
     node.fire()

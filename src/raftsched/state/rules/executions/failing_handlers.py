@@ -250,10 +250,11 @@ class _FailureCounter:
         slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler)]
         if self._limits.breakers:
             slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
-        ejections = self._context.outliers.ejections.by_session.get(session)
-        is_ejected = bool(ejections and HandlerPool(settings.source.queue, settings.source.handler) in ejections)
-        known = self._circuits.baselines.get(of_handler)
-        is_usual = known is not None and attempt <= min(usual_failures.of(known), settings.message.max_attempts - 1)
+        pool = HandlerPool(settings.source.queue, settings.source.handler)
+        ejection = self._context.outliers.ejections.get(session, pool)
+        # If most of a pool fails, that is an outage until another worker succeeds.
+        is_ejected = ejection is not None and (ejection.others_succeed or not ejection.is_partial)
+        is_usual = attempt < settings.message.max_attempts and usual_failures.excuse(self._circuits, handler, attempt)
         is_spared = False
         for slot in slots:
             circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()

@@ -3,7 +3,8 @@
 A first failure opens a window for its worker (outlier_detection.py) and a circuit for its tenant (failing_handlers.py),
 which the next successes remove again. If 2 % of all jobs fail, that would take a twentieth of a node's time. So only a
 sample of these *stray* failures counts. Once a worker or tenant has a window or circuit, or fails twice in one command,
-all its failures count. One that fails a job at a time is therefore noticed about seven failures later.
+all its failures count. One that fails a job at a time is therefore noticed about seven failures later. The failure of a
+retry always counts.
 """
 
 from collections import Counter

@@ -3,7 +3,8 @@
 Example: a job polls for a file, and fails five times until the file is there. Once ten such jobs have succeeded, only a
 sixth failure counts in the handler's circuits (failing_handlers.py).
 
-The counts cover the handler's whole life, so that the retries after an outage hardly change them.
+The counts cover the handler's whole life. An outage early in that life can still look usual. So without a success, at
+most twice as many failures are excused as the handler's jobs have overcome in all.
 """
 
 import numpy as np
@@ -27,6 +28,16 @@ def of(baseline: Baseline) -> int:
     return (baseline.retries + successes // 2) // successes
 
 
+def excuse(circuits: Circuits, handler: int, attempt: int) -> bool:
+    """Returns whether the failure of this attempt is usual, and if so counts it."""
+    baseline = circuits.baselines.get(slot := handler_slot(handler))
+    if baseline is None or attempt > of(baseline) or baseline.excused >= 2 * baseline.retries:
+        return False
+    baseline.excused += 1
+    circuits.put_baseline(slot, baseline)
+    return True
+
+
 def learn(circuits: Circuits, handlers: Ints, failures: Ints, is_slowed: Mask) -> None:
     """Counts successes, given each one's handler, earlier failures, and whether a circuit has slowed it."""
     (notable,) = (is_slowed | (failures > 0)).nonzero()
@@ -36,4 +47,5 @@ def learn(circuits: Circuits, handlers: Ints, failures: Ints, is_slowed: Mask) -
         baseline.slowed_successes += int(np.count_nonzero(is_slowed[own]))
         baseline.retried += int(np.count_nonzero(failures[own]))
         baseline.retries += int(failures[own].sum())
+        baseline.excused = 0
         circuits.put_baseline(slot, baseline)

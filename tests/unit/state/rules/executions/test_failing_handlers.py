@@ -157,6 +157,16 @@ def test_usual_failures_slow_nothing_but_further_ones_do(node: Node, has_breaker
     assert fleet.circuits.tripped
 
 
+def test_an_early_outage_does_not_let_a_later_one_through(node: Node) -> None:
+    fleet = Fleet(node, 12, max_attempts=5, initial_backoff_ms=1_000)
+    fleet.run(6, down, 250)
+    fleet.run(10, up, 500)
+    assert all(map(usual_failures.of, fleet.circuits.baselines.values()))
+    node.create(500, max_attempts=5)
+    fleet.run(1, down)
+    assert fleet.run(2, down) <= 2 * PER_S
+
+
 def test_the_retries_after_an_outage_do_not_become_usual(node: Node) -> None:
     fleet = Fleet(node, 150, max_attempts=9)
     for seconds, fails in ((3, up), (3, down), (8, up)):
