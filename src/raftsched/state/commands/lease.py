@@ -22,7 +22,7 @@ from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.granting import grant
-from raftsched.state.commands.probing import take_probes
+from raftsched.state.commands.probing import take_for_ejected
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
@@ -133,14 +133,14 @@ class _Leasing:
             self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
 
     def _serve_ejected(self, at: int, session: int, budget: Budget) -> None:
-        """Grants the probes that the share asks for if they are due, or else work of the worker's other pools."""
+        """Grants the probe or fill that the share asks for if it is due, or else work of the worker's other pools."""
         context, probe = self._context, self._shares[at].probe
         handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
         for pool in [HandlerPool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
             if self._left and at not in self.served and pool in ejections:
                 only, fitting = ejected_offers.only(handlers, probe), partial(self._fitting, at)
-                taken = take_probes(context, session, pool, ids[pool.queue], only, fitting)
+                taken = take_for_ejected(context, session, pool, ids[pool.queue], only, fitting)
                 if taken and (taken := _startable(context, taken)):
                     self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):

@@ -1,4 +1,8 @@
-"""Fails the attempts that have exceeded their run timeout. Tick (deadlines.py) finds the expired timeouts."""
+"""Fails the attempts that have exceeded their run timeout. Tick (deadlines.py) finds the expired timeouts.
+
+From level 6 on, a timeout needs proof that the handler ran (`_proven`). A lease that never began is therefore only
+lost, which costs no attempt (rules/executions/failures.py).
+"""
 
 from dataclasses import replace
 

@@ -6,6 +6,7 @@ ejected.
 
 If most of a pool fails, its ejections are *partial*. They keep retries and last attempts for the healthy workers. The
 failing workers still fill their slots with first attempts from a backlog, about as often as healthy workers would.
+Such a lease is a *fill*. Celery workers get none (`Ejection.ends_jobs`).
 """
 
 from collections.abc import Mapping
@@ -106,7 +107,7 @@ def earliest_lease_ms(ejection: Ejection) -> int:
 
 
 def next_probe_ms(ejection: Ejection, ready_since_ms: int | None) -> int | None:
-    """Returns when the next probe is due, given since when the queue's oldest execution has been ready, if any is."""
+    """Returns when the next probe or fill is due, given since when the queue's oldest execution, if any, is ready."""
     times_ms = [] if ready_since_ms is None else [max(earliest_lease_ms(ejection), ready_since_ms + BACKLOG_MS)]
     if ejection.successes_elsewhere >= _doubled(1, ejection.probes, PROBE_SPACING):
         times_ms.append(ejection.probe_ms)

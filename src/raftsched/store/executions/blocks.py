@@ -163,14 +163,15 @@ class ExecutionBlock:
         """Returns the executions at these positions of `ids`."""
         return self._decoded.take(positions)
 
-    def executions_without_tail(self) -> ExecutionBatch:
+    def executions_that_have_no_tail(self) -> ExecutionBatch:
         """Returns the executions whose records are their whole rows."""
         with_tails = arrays.unpack(self.value[self._tails_at : self._extras_at])
-        found = self._without_tails
+        found = self._records_only
         return found.where(~arrays.is_among(self.ids, with_tails)) if self._tail_count else found
 
     @cached_property
-    def _without_tails(self) -> ExecutionBatch:
+    def _records_only(self) -> ExecutionBatch:
+        """All executions of the block. Their tails are not decoded."""
         value = self.value
         records = bytearray(value[self._template_at : self._varying_at]) * self.count
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
@@ -183,11 +184,11 @@ class ExecutionBlock:
         extras = id_columns.split(value[self._extras_at : self._errors_at], _EXTRA_BYTES)
         tails = map(add, extras, self._errors.all(self._tail_count)) if extras else ()
         with_tails = id_columns.unpack_ids(value[self._tails_at : self._extras_at])
-        return ExecutionBatch(self.ids, self._without_tails.records, dict(zip(with_tails, tails, strict=True)))
+        return ExecutionBatch(self.ids, self._records_only.records, dict(zip(with_tails, tails, strict=True)))
 
     def executions_with(self, wanted: Ints, *, tails: bool = True) -> ExecutionBatch:
         """Returns the executions with these ids, in this order."""
-        decoded = self._decoded if tails else self._without_tails
+        decoded = self._decoded if tails else self._records_only
         # A scan usually wants a contiguous part of the execution block, which needs neither a sort nor a copy.
         start = self.position(keys.pack_id(wanted.item(0)))
         if self.ids[start : start + len(wanted)].tobytes() == wanted.tobytes():

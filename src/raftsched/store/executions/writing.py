@@ -85,7 +85,7 @@ class Executions(ExecutionReader):
         if len(missing := self.cache.missing(ids)) and self.cache.holds_backlog:
             numbers, counts = arrays.value_counts(self._pointers.get_many(missing) >> STATUS_BITS)
             wanted = [*filter(None, numbers[arrays.stable_order(-counts)[: 1 + len(ids) // _IDS_PER_BLOCK]].tolist())]
-            parts = [self._blocks.get(number).executions_without_tail() for number in wanted]
+            parts = [self._blocks.get(number).executions_that_have_no_tail() for number in wanted]
             found = ExecutionBatch.joined(parts)
             pointers = arrays.ints(wanted).repeat([*map(len, parts)]) << STATUS_BITS | _PENDING
             if found:

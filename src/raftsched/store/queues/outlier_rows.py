@@ -38,11 +38,14 @@ class Window(NamedTuple):
 
 
 class Ejection(NamedTuple):
-    """A worker gets only probes of a pool's work, and first attempts too if the ejection is partial."""
+    """A worker gets only probes of a pool's work, and first attempts too if the ejection is partial.
+
+    A Celery worker gets only probes even then, because the cluster never retries a failed Celery task (`ends_jobs`).
+    """
 
     # The key of the window that caused the ejection.
     tenant: int
-    # The time and the token of the command that ejected the worker. Its leases with higher tokens are probes.
+    # The time and the token of the command that ejected the worker. Its leases with higher tokens count as probes.
     since_ms: int
     token: int
     # When the last of the attempts that caused the ejection was leased.
@@ -61,7 +64,7 @@ class Ejection(NamedTuple):
     successes_elsewhere: int = 0
     # Whether another worker has done well at the tenant's jobs since this worker began to fail them.
     others_succeed: bool = False
-    # Whether most of the pool fails too. The worker then still gets first attempts.
+    # Whether most of the pool fails too. The worker then still gets first attempts, unless `ends_jobs` is set.
     is_partial: bool = False
     # Whether its failures end their jobs although attempts are left, as those of Celery tasks do.
     ends_jobs: bool = False
