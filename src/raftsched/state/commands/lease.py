@@ -69,15 +69,31 @@ class Measured(NamedTuple):
     fitting: int
 
 
-def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
+def apply_leases(
+    context: ApplyContext, commands: Sequence[command_pb2.LeaseMany], own: Sequence[bool]
+) -> list[LeasedMany]:
     """Leases a lease block for each share whose session is open, as far as executions are ready.
 
-    The result is empty on every node but the proposer, which alone sends the blocks to the workers.
+    Returns a result for each command. It is empty unless this node has proposed the command, as `own` says, because the
+    proposer alone sends the blocks to the workers.
+
+    `context.token` must be the first command's token. Afterwards it is the last token that the last command has used.
     """
-    leasing = _Leasing(context, command)
-    leasing.serve_all()
-    context.use_tokens(max(0, len(leasing.served) - 1))
-    return LeasedMany(leasing.leases)
+    results = []
+    for at, (command, is_own) in enumerate(zip(commands, own, strict=True)):
+        if at:
+            context.flush()
+            context.token += 1
+        context.is_own = is_own
+        leasing = _Leasing(context, command)
+        leasing.serve_all()
+        context.use_tokens(max(0, len(leasing.served) - 1))
+        results.append(LeasedMany(leasing.leases))
+    return results
+
+
+def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
+    return apply_leases(context, [command], [context.is_own])[0]
 
 
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
