@@ -609,7 +609,7 @@ class LeasePlanner:
             if stream.on_leased is None:
                 undelivered += [leased] if leased else []
                 continue
-            whole.had_only_long |= is_refused
+            whole.had_only_long |= is_refused and not stream.free_slots
             if leased or not leases:
                 # The stream has had its turn, and goes to the end of the line.
                 group.available.pop(stream, None)

@@ -11,12 +11,13 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.jitter import mix64
 from raftsched.model.limits import DAY_MS, HOUR_MS
-from raftsched.model.retry import LAST_ATTEMPT_CLASS
+from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS
 from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import LimitStored
 from raftsched.state.rules.executions import usual_failures
 from raftsched.state.scheduler import circuits
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
+from tests.snapshots import write_snapshot
 from tests.unit.state.support.limits import delete
 from tests.unit.state.support.machines import QUEUE, Node
 
@@ -177,7 +178,14 @@ def test_the_retries_after_an_outage_do_not_become_usual(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
-    "failure", [{"permanent": True}, {"snooze": True, "retry_after_ms": 10}, {"error_classes": ["Bad"]}], ids=str
+    "failure",
+    [
+        {"permanent": True},
+        {"snooze": True, "retry_after_ms": 10},
+        {"error_classes": ["Bad"]},
+        {"error_classes": [CHILD_FAILED_CLASS]},
+    ],
+    ids=str,
 )
 def test_permanent_errors_and_snoozes_slow_nothing(node: Node, failure: dict[str, Any]) -> None:
     put_breaker(node)
@@ -347,6 +355,24 @@ def test_a_replica_that_restarts_often_decides_alike_across_a_rewind(node: Node,
         if number % 7 == 0:
             replica.machine.commit()
             replica.reopen()
+    assert replica.machine.digest == node.machine.digest
+    replica.machine.close()
+
+
+@pytest.mark.parametrize("broken", [1, 2])
+def test_a_snapshot_has_the_ejections_and_open_breakers(node: Node, tmp_path: Path, broken: int) -> None:
+    put_breaker(node)
+    fleet = Fleet(node, 300)
+    fleet.run(2, up, 250)
+    fleet.run(4, lambda one: one.worker <= broken, 250)
+    assert node.machine.ejections if broken == 1 else fleet.circuits.open_slots()
+    node.machine.commit()
+    write_snapshot(node.machine, tmp_path / "snapshot")
+    replica, installed = Node(tmp_path / "replica"), len(node.entries)
+    replica.machine.install_snapshot(tmp_path / "snapshot")
+    fleet.run(6, up, 250)
+    for index, entry in enumerate(node.entries[installed:], installed + 1):
+        replica.machine.apply_entry(index, 1, entry)
     assert replica.machine.digest == node.machine.digest
     replica.machine.close()
 
