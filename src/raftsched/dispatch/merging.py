@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import islice
+from itertools import chain
 
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE
@@ -12,8 +12,8 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BATCH_MAX_BYTES, DEDUP_BULK_MAX_REQUESTS
 from raftsched.state.commands.create_many import MAX_REQUESTS, request_of
 from raftsched.state.commands.keep_notes import MAX_NOTES
-from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, Rejected, Result
-from raftsched.store.id_columns import unpack_ids
+from raftsched.state.merging import MAX_RENEWALS, divide
+from raftsched.state.results import Acknowledged, CreatedEach, Rejected, Result
 from raftsched.store.keys import ID_BYTES
 
 # The operations that wait for a round, each with the most that one command may carry, in the order of a round. That
@@ -30,7 +30,7 @@ MERGED_AT_ONCE = {
     "ack": COMPLETED_AT_ONCE,
     "fail": FAILED_AT_ONCE,
     "release": COMPLETED_AT_ONCE,
-    "renew": 500,
+    "renew": MAX_RENEWALS,
     "close_session": 1,
     # This is more than admission control lets in, so the sends of one call share a command, which keeps their order.
     "create_many": MAX_REQUESTS,
@@ -95,31 +95,13 @@ def _divide(originals: Sequence[Proposal], propose_alone: Callable[[Proposal], N
         # The merged command has changed nothing. Only the worker whose part is invalid should get the error.
         for one in originals:
             propose_alone(one)
-    elif isinstance(result, Acknowledged) and result.stale:
-        stale = set(result.stale)
-        named = [stale.intersection(_executions(one.command)) for one in originals]
-        mentions = Counter(execution for own in named for execution in own)
-        for one, own in zip(originals, named, strict=True):
-            if any(mentions[execution] > 1 for execution in own):
-                # Two reports name this execution, and only one of them may be stale. Repeating them is harmless.
-                propose_alone(one)
-            else:
-                one.on_result(Acknowledged(sorted(own)))
-    elif isinstance(result, CreatedEach):
-        created = iter(result.results)
-        for one in originals:
-            one.on_result(CreatedEach([*islice(created, len(one.command.create_many.requests))]))
-    elif isinstance(result, KeysChanged):
-        results = iter(result.results)
-        completed = [[next(results) for _ in one.command.change_keys.completions] for one in originals]
-        for one, first in zip(originals, completed, strict=True):
-            one.on_result(KeysChanged(first + [next(results) for _ in one.command.change_keys.claims]))
-    else:
-        for one in originals:
-            one.on_result(result)
-
-
-def _executions(command: command_pb2.Command) -> list[int]:
-    blocks = getattr(command, command.WhichOneof("op") or "").blocks
-    singly = [failure.execution for failure in command.fail.failures]
-    return [*unpack_ids(b"".join([block.executions for block in blocks])), *singly]
+        return
+    parts = divide([one.command for one in originals], result)
+    stale = [part.stale if isinstance(part, Acknowledged) else () for part in parts]
+    mentions = Counter(chain.from_iterable(stale))
+    for one, part, own in zip(originals, parts, stale, strict=True):
+        if own and any(mentions[execution] > 1 for execution in own):
+            # Two reports name this execution, and only one of them may be stale. Repeating them is harmless.
+            propose_alone(one)
+        else:
+            one.on_result(part)

@@ -128,7 +128,8 @@ class ApplyContext:
         self.effects = Effects()
         # The trace context of the command that is being applied; see rules/traces.py.
         self.trace = ""
-        # Whether this node proposed the current command and waits for its result.
+        # Whether this node proposed the current command and waits for its result. For merged commands, this is about
+        # the first one, although the proposers of the others need their results too.
         self.is_own = False
         # The identity of the API caller behind the current command; empty for commands from nodes and workers.
         self.caller = audit_pb2.Caller()

@@ -16,6 +16,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from typing import TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -31,6 +32,7 @@ from raftsched.model.errors import (
 )
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
+from raftsched.state import merging
 from raftsched.state.commands import (
     announce,
     dead_letters,
@@ -73,6 +75,8 @@ from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
 from raftsched.store.queues.outlier_rows import Ejection, HandlerPool
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
+
+T = TypeVar("T")
 
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
@@ -187,16 +191,15 @@ class Machine:
         context = self._context
         effects = context.effects = Effects()
         context.index = index
-        commands, token = self._decode(entry), index << TOKEN_POSITION_BITS
-        context.spare_tokens = MAX_COMMANDS - len(commands)
-        for command in commands:
-            context.token = token
-            self._apply_command(command, effects)
-            token = context.token + 1
+        commands = self._decode(entry)
+        context.spare_tokens = MAX_COMMANDS - (count := len(commands))
+        may_merge = count > 1 and context.level >= levels.MERGED_COMMANDS
+        planned = merging.plan(context, commands, self._commands[context.level].decode) if may_merge else commands
+        self._apply_in_turn(planned, index << TOKEN_POSITION_BITS, effects)
         if families.has_work(context.writer):
-            self._advance(family_work.advance, "the table of families")
+            self._run(family_work.advance, "the table of families")
         if not context.graph.is_empty:
-            self._advance(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
+            self._run(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:
@@ -238,6 +241,29 @@ class Machine:
         # No leader builds an entry this large. Excess commands are ignored, because they would lack a unique token.
         self._context.state.unintelligible += max(0, len(decoded.commands) - MAX_COMMANDS)
         return decoded.commands[:MAX_COMMANDS]
+
+    def _apply_in_turn(self, commands: Sequence[bytes | merging.Merged], token: int, effects: Effects) -> None:
+        context = self._context
+        for command in commands:
+            context.token = token
+            if isinstance(command, bytes):
+                self._apply_command(command, effects)
+            else:
+                self._apply_merged(command, effects)
+            token = context.token + 1
+
+    def _apply_merged(self, merged: merging.Merged, effects: Effects) -> None:
+        context = self._context
+        apply = self._commands[context.level].functions[merged.operation]
+        results = self._run(partial(merging.apply_merged, merged, apply), merged.operation)
+        if results is None:
+            self._apply_in_turn([command.SerializeToString() for command in merged.commands], context.token, effects)
+            return
+        for command, result in zip(merged.commands, results, strict=True):
+            if is_refusal(result):
+                context.refusals.remember(context.now_ms, command.origin, command.request)
+            if command.origin == self._node_id:
+                effects.results.append((command.request, result))
 
     def _apply_command(self, data: bytes, effects: Effects) -> None:
         context = self._context
@@ -287,15 +313,16 @@ class Machine:
         if context.is_own:
             effects.results.append((command.request, result))
 
-    def _advance(self, advance: Callable[[ApplyContext], None], subject: str) -> None:
-        """Does one entry's share of deferred work."""
+    def _run(self, work: Callable[[ApplyContext], T], subject: str) -> T:
+        """Applies merged commands, or one entry's share of deferred work. `subject` names it in fatal errors."""
         try:
-            advance(self._context)
+            result = work(self._context)
             self._context.flush()
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in {subject}") from error
         except _UNREADABLE as error:
             raise ImpossibleState(f"{subject} has an unreadable row in {self._store.path}: {error!r}") from error
+        return result
 
     def commit(self) -> None:
         """Writes everything applied since the last commit to disk, with its index and digest, in one transaction.

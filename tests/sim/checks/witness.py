@@ -18,6 +18,7 @@ from raftsched.raft.replica import Replica
 from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
+from raftsched.state.merging import Merged
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.content import content_hash
@@ -392,6 +393,12 @@ class SimMachine(Machine):
         effects = super().apply_entry(index, term, entry)
         self._witness.applied(self._node_id, self, index, term, entry, effects)
         return effects
+
+    def _apply_merged(self, merged: Merged, effects: Effects) -> None:
+        self._command = merged.commands[0].SerializeToString()
+        # Each LeaseMany still makes its own selection.
+        self.cpu.charge(commands=len(merged.commands) if merged.operation == "lease_many" else 1)
+        super()._apply_merged(merged, effects)
 
     def _apply_command(self, data: bytes, effects: Effects) -> None:
         self._command = data

@@ -9,6 +9,7 @@ from raftsched.dispatch import lease_planner, rounds
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.placement import Division
 from raftsched.dispatch.ports import Proposal
+from raftsched.state import merging
 from raftsched.state.results import Leased, Result
 
 
@@ -26,6 +27,7 @@ def serves_each_worker_alone() -> Iterator[None]:
 
     with (
         mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
+        mock.patch.object(merging, "plan", lambda _context, entry, _decode: entry),
         mock.patch.multiple(LeasePlanner, _commands=singly, _choose=choose_all),
     ):
         yield
