@@ -70,7 +70,7 @@ _MOST_ROUNDS = 5_000
 class Node(LocalCore):
     """A node whose calls return only after dependency work and bulk actions finish.
 
-    Due jobs fire only in `run_until_idle`.
+    Due jobs fire when they are created, or else in `run_until_idle`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -98,6 +98,10 @@ class Node(LocalCore):
         self.apply(command_pb2.Command(assign_shards=command_pb2.AssignShards(owners=[1] * keys.SHARDS)))
         opened = command_pb2.OpenSession(worker="worker", queues=["default"], ttl_ms=DAY_MS)
         return [self.apply_as(SessionOpened, command_pb2.Command(open_session=opened)).session for _ in range(WORKERS)]
+
+    def apply(self, command: command_pb2.Command) -> Result:
+        fire_loop.let_create_fire(command)
+        return super().apply(command)
 
     def wall_ms(self) -> int:
         return self.now_ms

@@ -5,9 +5,9 @@ from unittest import mock
 
 import pytest
 
-from raftsched.dispatch.lease_planner import LeasePlanner
-from raftsched.dispatch.ports import Proposal
 from raftsched.state.scheduler.worker_groups import WorkerGroups
+from raftsched.store.arrays import Ints
+from raftsched.store.due.writing import DueIndex
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation
@@ -41,13 +41,14 @@ def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
     assert restricted.called
 
 
-def test_lone_jobs_are_fired_by_the_round_that_leases_them() -> None:
-    plan, planned = LeasePlanner.plan, []
+def test_lone_jobs_are_fired_by_their_creates() -> None:
+    take_new, fired = DueIndex.take_new, set()
 
-    def recorded(planner: LeasePlanner, unpaced_limit: int) -> list[Proposal]:
-        planned.extend(proposals := plan(planner, unpaced_limit))
-        return proposals
+    def recorded(due: DueIndex, until_ms: int, limit: int) -> tuple[Ints, Ints] | None:
+        if taken := take_new(due, until_ms, limit):
+            fired.update(taken[0].tolist())
+        return taken
 
-    with mock.patch.object(LeasePlanner, "plan", recorded):
+    with mock.patch.object(DueIndex, "take_new", recorded):
         simulate(1, settings=replace(SETTINGS, favoured=("_create_due",)))
-    assert sum(one.command.HasField("fire") for one in planned) >= 3
+    assert len(fired) >= 3

@@ -38,6 +38,20 @@ RETRY_PERIOD_MS = 50
 BEHIND_MS = 100
 
 
+def let_create_fire(command: command_pb2.Command) -> None:
+    """Has a command that creates jobs fire the due ones itself, within the same bound as this loop.
+
+    The steps of a workflow are left to the loop, because the response shows them as they are before any has fired.
+    """
+    match command.WhichOneof("op"):
+        case "create_many":
+            command.create_many.fire_below = READY_ENOUGH
+        case "create_jobs" if not command.create_jobs.nodes:
+            command.create_jobs.fire_below = READY_ENOUGH
+        case "spawn_children":
+            command.spawn_children.create.fire_below = READY_ENOUGH
+
+
 class FireLoop:
     """Proposes Fire for this node's shards. `served_queues` returns the queues that have a live worker anywhere.
 

@@ -25,7 +25,6 @@ from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNPOOLED, 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.results import Done, Leased, LeasedMany, Result
-from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
 from raftsched.store.queues.outlier_rows import HandlerPool
@@ -265,9 +264,9 @@ class LeasePlanner:
         self._is_stopped = True
 
     def expect(self, creates: command_pb2.CreateMany) -> None:
-        """Lets the next round fire and lease the due jobs of the creates that precede it.
+        """Lets the next round lease the due jobs of the creates that precede it.
 
-        Such a job then starts after one log entry instead of three. If it is not created after all, the extra commands
+        Such a job then starts after one log entry instead of two. If it is not created after all, the extra commands
         are harmless.
         """
         now_ms = self._clock.wall_ms()
@@ -369,11 +368,7 @@ class LeasePlanner:
         self._likely, self._granted = LEASE_LIMIT - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
-        if self._to_fire:
-            # All shards are named, because a job's shard follows from its id, which is not assigned yet.
-            fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=self._to_fire)
-            proposals.insert(0, Proposal(command_pb2.Command(fire=fire), self._to_fire, _ignore))
-            self._to_fire = 0
+        self._to_fire = 0
         return proposals
 
     def _leaves_probe(self, group: Group, now_s: float) -> bool:

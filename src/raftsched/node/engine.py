@@ -13,7 +13,7 @@ from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.eviction_loop import EvictionLoop
-from raftsched.dispatch.fire_loop import FireLoop
+from raftsched.dispatch.fire_loop import FireLoop, let_create_fire
 from raftsched.dispatch.leader_duties import LeaderDuties
 from raftsched.dispatch.lease_planner import leases_in
 from raftsched.dispatch.load import grace_ms
@@ -331,6 +331,8 @@ class Engine:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))
             return
         command.clock_epoch = self.machine.rewind.epoch
+        if self.machine.level >= levels.FIRING_CREATES:
+            let_create_fire(command)
         self._pending.submit(
             command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s, may_defer=may_defer
         )

@@ -9,6 +9,7 @@ import pytest
 
 from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.earlier.rounds import use_level
+from raftsched.dispatch.fire_loop import let_create_fire
 from raftsched.dispatch.lease_planner import RETRIES_AT_ONCE
 from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
@@ -16,6 +17,7 @@ from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
 from raftsched.dispatch.worker_messages import release_command, renew_command
 from raftsched.internal.v1.command_pb2 import Command, CreateJobs
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.store.id_columns import pack_ids
@@ -47,6 +49,7 @@ class Setup:
 
     def apply_one(self) -> str | None:
         command = self.submitted.commands.pop(0)
+        let_create_fire(command)
         self.submitted.resolve(self.node.do(command))
         return command.WhichOneof("op")
 
@@ -61,8 +64,8 @@ class Setup:
 
 
 @pytest.fixture
-def setup(tmp_path: Path) -> Iterator[Setup]:
-    node = Node(tmp_path)
+def setup(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Setup]:
+    node = Node(tmp_path, level=getattr(request, "param", levels.HIGHEST))
     with closing(node.machine):
         yield Setup(node)
         node.check()
@@ -276,11 +279,12 @@ def test_a_limited_tenant_with_many_queues_causes_few_empty_leases_and_runs_in_e
     assert len({leased.session for leased in setup.granted}) == len(queues)
 
 
-def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup) -> None:
+@pytest.mark.parametrize(("setup", "fires"), [(5, ["fire"]), (6, [])], indirect=["setup"])
+def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup, fires: list[str]) -> None:
     setup.connect(5, 20)
     creates = [create_command(key=str(number), names=[f"n{number % 99}"]) for number in range(100)]
     results = [setup.add(Command(create_jobs=create)) for create in creates]
-    assert setup.run() == ["create_many", "fire", "lease_many"]
+    assert setup.run() == ["create_many", *fires, "lease_many"]
     assert [type(result) for (result,) in results] == [JobsCreated] * 99 + [Rejected]
     assert sum(len(leased.executions) for leased in setup.granted) == 99
 

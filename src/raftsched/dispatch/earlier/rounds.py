@@ -7,9 +7,10 @@ from raftsched.dispatch.lease_planner import COMMANDS_AT_ONCE, LeasePlanner
 from raftsched.dispatch.placement import Division, Work
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import TIMEOUT_S, Rounds
-from raftsched.dispatch.stream_groups import Group, Stream
+from raftsched.dispatch.stream_groups import LEASE_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.store import keys
 
 
 def use_level(rounds: Rounds, level: int) -> None:
@@ -40,9 +41,17 @@ class _RoundsOfLevel4(Rounds):
 
 
 class _PlannerOfLevel5(LeasePlanner):
-    """Records no slots, and fills one stream after the other."""
+    """Records no slots, fills one stream after the other, and proposes a Fire for the due jobs of creates."""
 
     _registers_pools = False
+
+    def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
+        count, leases = self._to_fire, super().plan(unpaced_limit)
+        if not count or self._is_stopped:
+            return leases
+        # All shards are named, because a job's shard follows from its id, which is not assigned yet.
+        fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=count)
+        return [Proposal(command_pb2.Command(fire=fire), count, lambda _result: None), *leases]
 
     def _divide(self, _group: Group, _work: Work, _now_s: float) -> Division:
         return Division(None)

@@ -406,7 +406,7 @@ class ScheduleCalendar(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., calendar: _Optional[str] = ..., rule: _Optional[int] = ...) -> None: ...
 
 class CreateJobs(_message.Message):
-    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed", "packed", "job_keys")
+    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed", "packed", "job_keys", "fire_below")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     PROFILES_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
@@ -417,6 +417,7 @@ class CreateJobs(_message.Message):
     DELAYED_FIELD_NUMBER: _ClassVar[int]
     PACKED_FIELD_NUMBER: _ClassVar[int]
     JOB_KEYS_FIELD_NUMBER: _ClassVar[int]
+    FIRE_BELOW_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[NewJob]
     profiles: _containers.RepeatedScalarFieldContainer[bytes]
     schedules: _containers.RepeatedCompositeFieldContainer[NewSchedule]
@@ -427,7 +428,8 @@ class CreateJobs(_message.Message):
     delayed: _containers.RepeatedScalarFieldContainer[int]
     packed: PackedJobs
     job_keys: JobKeys
-    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ..., packed: _Optional[_Union[PackedJobs, _Mapping]] = ..., job_keys: _Optional[_Union[JobKeys, _Mapping]] = ...) -> None: ...
+    fire_below: int
+    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ..., packed: _Optional[_Union[PackedJobs, _Mapping]] = ..., job_keys: _Optional[_Union[JobKeys, _Mapping]] = ..., fire_below: _Optional[int] = ...) -> None: ...
 
 class JobKeys(_message.Message):
     __slots__ = ("keys", "policies", "positions")
@@ -498,10 +500,12 @@ class InternProfiles(_message.Message):
     def __init__(self, profiles: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CreateMany(_message.Message):
-    __slots__ = ("requests",)
+    __slots__ = ("requests", "fire_below")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    FIRE_BELOW_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[CreateRequest]
-    def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ...) -> None: ...
+    fire_below: int
+    def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ..., fire_below: _Optional[int] = ...) -> None: ...
 
 class CreateRequest(_message.Message):
     __slots__ = ("job", "key", "fingerprint", "profile", "schedule", "is_delayed", "job_key", "key_policy", "trace", "audit")

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.fire import fire_created
 from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.schedule_interning import InternedSchedule
@@ -123,6 +124,8 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
                 overlap_links.link_by_name(context, *name, packed_jobs[number])
     if decision:
         end_jobs(context, decision)
+    if command.fire_below:
+        fire_created(context, jobs, profiles, command.fire_below)
     return created
 
 

@@ -78,7 +78,7 @@ def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) ->
         (first if seen.isdisjoint(unique) else repeating).append(one)
         seen.update(unique)
     _check_nested(command.requests)
-    creation = _Creation(context)
+    creation = _Creation(context, command.fire_below)
     for requests in (first, *([one] for one in repeating)):
         creation.create(requests)
     return CreatedEach([creation.results[position] for position in range(len(command.requests))])
@@ -97,8 +97,9 @@ def _check_nested(requests: Sequence[command_pb2.CreateRequest]) -> None:
 class _Creation:
     """One CreateMany while it is applied. `results` has the result of each finished request, by its position."""
 
-    def __init__(self, context: ApplyContext) -> None:
+    def __init__(self, context: ApplyContext, fire_below: int) -> None:
         self._context = context
+        self._fire_below = fire_below
         self.results: dict[int, JobsCreated | KeyConflict | Rejected] = {}
 
     def create(self, requests: Sequence[_Request]) -> None:
@@ -122,7 +123,8 @@ class _Creation:
 
     def _check(self, requests: Sequence[_Request]) -> CheckedJobs | Rejected:
         try:
-            return check_create(self._context, _joined(requests), traces=[one.asked.trace for one in requests])
+            joined = _joined(requests, self._fire_below)
+            return check_create(self._context, joined, traces=[one.asked.trace for one in requests])
         except FATAL:
             raise
         except RaftschedError as error:
@@ -159,9 +161,9 @@ def _may_conflict(one: _Request) -> bool:
     return bool(is_restricted or one.job.name or one.asked.schedule or one.job.upstreams)
 
 
-def _joined(requests: Sequence[_Request]) -> command_pb2.CreateJobs:
+def _joined(requests: Sequence[_Request], fire_below: int) -> command_pb2.CreateJobs:
     """Returns the command that creates the jobs of all requests atomically."""
-    joined = command_pb2.CreateJobs(jobs=[one.job for one in requests])
+    joined = command_pb2.CreateJobs(jobs=[one.job for one in requests], fire_below=fire_below)
     profiles: dict[bytes, int] = {}
     schedules: dict[bytes, int] = {}
     for job, one in zip(joined.jobs, requests, strict=True):

@@ -13,8 +13,10 @@ from itertools import islice
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
+from raftsched.state.commands.fire import fire_created
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, spawning, waiting
+from raftsched.state.rules.creation.checks import check_profiles
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
@@ -65,6 +67,13 @@ def _by_id(handle: Callable[[ApplyContext, int, bytes], None]) -> _HandleItem:
         return True
 
     return handle_item
+
+
+def _create_page(context: ApplyContext, upload: int, value: bytes) -> None:
+    if created := spawning.create_page(context, upload, value):
+        page, jobs = created
+        if page.fire_below:
+            fire_created(context, jobs, check_profiles(page), page.fire_below)
 
 
 def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
@@ -195,7 +204,7 @@ _ADVANCE: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | 
 _QUEUES: dict[bytes, _HandleItem] = {
     families.TO_WALK: _walk,
     families.TO_RECHECK: _by_id(_recheck),
-    families.TO_CREATE: _by_id(spawning.create_page),
+    families.TO_CREATE: _by_id(_create_page),
     families.TO_DISCARD: _by_id(spawning.discard_page),
     families.TO_FORGET: _by_id(_forget_journal),
 }

@@ -1,11 +1,15 @@
 """Applies Fire, which turns due occurrences into PENDING executions and moves recurring jobs to their next tick.
 
 Jobs fire oldest first, and their executions get ids in that order. A command may instead list the jobs to fire in its
-field `ahead`, so that one tenant's backlog does not delay the others (dispatch/fire_ahead.py).
+field `ahead`, so that one tenant's backlog does not delay the others (dispatch/fire_ahead.py). A create fires its
+own due jobs, through `fire_created`.
 
 rules/firing/fire_plan.py decides what happens to each job, and this module writes the outcome as arrays. Jobs whose
 policies need an individual decision go to the reference path, fire_singly.py, afterwards.
 """
+
+from itertools import compress
+from operator import not_
 
 import numpy as np
 
@@ -13,6 +17,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Fired
+from raftsched.state.rules.creation.checks import Profiles
+from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.readiness import make_ready
@@ -23,11 +29,16 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs.job_heads import JobHeads
 
 # The most occurrences that one command fires. More would delay the commands behind it in the log.
 MAX_FIRED = 10_000
+# The same for a create, whose caller is waiting. It leaves its other jobs to the fire loops.
+MAX_FIRED_BY_CREATE = 2_000
+# If older jobs are due, a create fires this many more than it adds. Otherwise steady creates might never catch up.
+_OLDER_FIRED_BY_CREATE = 100
 # A Fire is reported as light (cheap) if it handles at least LIGHT_FROM jobs and retries, and writes at most LIGHT_ROWS
 # rows for each. Skipped ticks, jobs that fire singly and jobs that lie far apart all cost a row or more. After a light
 # Fire, the fire loop gives its next command a higher limit.
@@ -49,25 +60,36 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if len(taken.retries):
         # The retries go first: a job that fires singly may cancel one, and would look for it in the due index.
         make_retries_ready(context, taken.retries)
-    if len(taken.jobs):
-        with context.prefetcher.batch("job_heads", taken.jobs):
-            heads = JobHeads(context.writer, taken.jobs)
-        context.prefetcher.for_later("payloads", taken.jobs[heads.records["payload_bytes"] > 0])
-        if np.count_nonzero(heads.records["state"] != rows.JOB_WAITING):
-            raise ImpossibleState("a job is in the due index although its state is not WAITING")
-        plan = FirePlan(context, heads, taken.due_ms)
-        _start_executions(context, heads, plan)
-        _advance_jobs(context, heads, plan)
-        heads.write()
-        if np.count_nonzero(plan.fires_singly):
-            count -= _fire_singly(context, heads, plan)
-            # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
-            # budget, and those with further missed ticks to run.
-            due_ms = context.due.next_due_ms(shards)
-            more |= due_ms is not None and due_ms <= context.now_ms
+    if len(taken.jobs) and (put_back := _fire_jobs(context, taken.jobs, taken.due_ms)) is not None:
+        count -= put_back
+        # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
+        # budget, and those with further missed ticks to run.
+        due_ms = context.due.next_due_ms(shards)
+        more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
     is_light = count >= LIGHT_FROM and written <= LIGHT_ROWS * count
     return Fired(count, more, is_light=is_light, only_retries=not len(taken.jobs))
+
+
+def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fire_below: int) -> None:
+    """Fires the due one-offs among the jobs that a command has just written. Call it before `context.flush`.
+
+    The outcome is that of a Fire of all shards right after the command, so no job overtakes an older one. As in
+    dispatch/fire_loop.py, nothing fires unless fewer than `fire_below` executions are ready: either in all queues
+    together, or in one of the jobs' queues that has a worker.
+    """
+    if context.queues.total_ready >= fire_below:
+        served, ready = context.worker_groups.queues, context.ready.by_queue
+        if not any(queue in served and ready.get(queue, 0) < fire_below for queue in {one.queue for one in profiles}):
+            return
+    if min(compress(jobs.due_ms, map(not_, jobs.schedules)), default=keys.MAX_MS) > context.now_ms:
+        return
+    most = min(fire_below, MAX_FIRED_BY_CREATE)
+    if (taken := context.due.take_new(context.now_ms, most)) is None:
+        limit = min(len(jobs.due_ms) + _OLDER_FIRED_BY_CREATE, most)
+        apply_fire(context, command_pb2.Fire(shards=range(keys.SHARDS), limit=limit))
+    elif len(taken[0]):
+        _fire_jobs(context, *taken)
 
 
 def checked_shards(command: command_pb2.Fire) -> list[int]:
@@ -80,6 +102,20 @@ def checked_shards(command: command_pb2.Fire) -> list[int]:
             f"must be at most {MAX_FIRED} keys of due jobs or retries, of {keys.DUE_BYTES} bytes each", field="ahead"
         )
     return shards
+
+
+def _fire_jobs(context: ApplyContext, jobs: Ints, due_ms: Ints) -> int | None:
+    """Fires jobs that have left the due index. If any had to fire singly, returns how many of those were put back."""
+    with context.prefetcher.batch("job_heads", jobs):
+        heads = JobHeads(context.writer, jobs)
+    context.prefetcher.for_later("payloads", jobs[heads.records["payload_bytes"] > 0])
+    if np.count_nonzero(heads.records["state"] != rows.JOB_WAITING):
+        raise ImpossibleState("a job is in the due index although its state is not WAITING")
+    plan = FirePlan(context, heads, due_ms)
+    _start_executions(context, heads, plan)
+    _advance_jobs(context, heads, plan)
+    heads.write()
+    return _fire_singly(context, heads, plan) if np.count_nonzero(plan.fires_singly) else None
 
 
 def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:

@@ -127,6 +127,8 @@ def _decode(level: int, data: bytes) -> Command:
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():
         if put.circuit_breaker:
             put.circuit_breaker = False
+    if level < levels.FIRING_CREATES:
+        _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:
         _clear_still_runs(command)
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
@@ -174,6 +176,12 @@ def _clear_placement(command: Command) -> None:
         share.ClearField("most_leased")
     if command.name_handlers.HasField("slot_pool"):
         command.name_handlers.ClearField("slot_pool")
+
+
+def _clear_fire_below(command: Command) -> None:
+    for create in (command.create_jobs, command.create_many, command.spawn_children.create, command.ensure.create):
+        if create.fire_below:
+            create.fire_below = 0
 
 
 def _clear_still_runs(command: Command) -> None:

@@ -18,7 +18,7 @@ from raftsched.state.memory.interning import Interner
 from raftsched.state.memory.schedule_interning import ScheduleInterner
 from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier import whole_jobs
-from raftsched.store.earlier.due_rows import DueIndexOfLevel3
+from raftsched.store.earlier.due_rows import DueIndexOfLevel3, DueIndexOfLevel5
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.earlier.whole_blocks import ExecutionsOfLevel4
@@ -72,4 +72,5 @@ def components_at(level: int, writer: Writer) -> Components:
     executions = MigratingExecutions if GroupReader(writer).has_any else Executions
     if level < levels.REPACKING:
         executions = ExecutionsOfLevel4
-    return Components(executions, counts_reads=level >= levels.READ_BUDGETS)
+    due = DueIndex if level >= levels.FIRING_CREATES else DueIndexOfLevel5
+    return Components(executions, due=due, counts_reads=level >= levels.READ_BUDGETS)

@@ -25,7 +25,7 @@ _SHARD_ENDS = {keys.due_shard(shard): keys.due_shard(shard + 1) for shard in ran
 class DueIndex:
     """The only writer of the due index. Callers must not add an entry that it already has.
 
-    `put` and `remove` are staged, and written as one batch at the end of the command. The methods of this class see the
+    `put`, `put_new` and `remove` are staged, and written at the end of the command. The methods of this class see the
     staged changes, but the functions of reading.py do not.
     """
 
@@ -35,15 +35,21 @@ class DueIndex:
         # The staged changes: stored keys to remove, and then keys to add, with their types. Empty between commands.
         self._removed: set[bytes] = set()
         self._added: dict[bytes, bytes] = {}
+        # The staged new one-offs, and their due times. Also empty between commands.
+        self._new_jobs: list[int] = []
+        self._new_due_ms: list[int] = []
         # Each shard's earliest due time, or NEVER_MS. Invariant: it is exact unless the shard's prefix is in `_stale`.
         self._first_ms = [NEVER_MS] * keys.SHARDS
         self._stale = set(_SHARD_ENDS)
 
     def contains(self, key: bytes) -> bool:
+        if self._new_jobs:
+            self.flush()
         return key in self._added or (key not in self._removed and reading.contains(self._writer, key))
 
     def next_due_ms(self, shards: Iterable[int]) -> int | None:
         """Returns the earliest due time in these shards; None if they are empty."""
+        self.flush()
         due_ms = min(map(self._heads_ms().__getitem__, shards), default=NEVER_MS)
         return None if due_ms == NEVER_MS else due_ms
 
@@ -65,6 +71,13 @@ class DueIndex:
         return len(self.take_named(named).jobs)
 
     def flush(self) -> None:
+        if self._new_jobs:
+            self.put_jobs(self._new_jobs, self._new_due_ms, rows.DUE_FIRST)
+            self._new_jobs, self._new_due_ms = [], []
+        if self._removed or self._added:
+            self._flush_keys()
+
+    def _flush_keys(self) -> None:
         if self._removed:
             self._extract(sorted(self._removed))
             self._removed.clear()
@@ -82,11 +95,32 @@ class DueIndex:
         elif len(jobs):
             self._put_many(arrays.ints(jobs), arrays.ints(due_ms), np.zeros(len(jobs), np.int64), entry_type)
 
+    def put_new(self, jobs: list[int], due_ms: list[int]) -> None:
+        """Adds new one-offs in order of id. Those that `take_new` removes in the same command are never stored."""
+        self._new_jobs += jobs
+        self._new_due_ms += due_ms
+
+    def take_new(self, until_ms: int, limit: int) -> tuple[Ints, Ints] | None:
+        """Removes the first `limit` jobs of `put_new` that are due by `until_ms`, and returns them with their times.
+
+        Returns None if any other entry is due, since it may have to fire first.
+        """
+        self._flush_keys()
+        if min(self._heads_ms()) <= until_ms:
+            return None
+        jobs, due_ms = np.array((self._new_jobs, self._new_due_ms), np.int64)
+        order = due_ms.argsort(kind="stable")
+        jobs, due_ms = jobs[order], due_ms[order]
+        count = min(int(due_ms.searchsorted(until_ms, "right")), limit)
+        self._new_jobs, self._new_due_ms = jobs[count:].tolist(), due_ms[count:].tolist()
+        return jobs[:count], due_ms[:count]
+
     def put_retries(self, jobs: Ints, executions: Ints, due_ms: Ints) -> None:
         self._put_many(jobs, due_ms, executions, rows.DUE_RETRY)
 
     def take(self, shards: Iterable[int], until_ms: int, limit: int) -> Entries:
         """Removes the shards' first `limit` entries that are due by `until_ms`, and returns them in firing order."""
+        self.flush()
         heads_ms = self._heads_ms()
         due_shards = [shard for shard in shards if heads_ms[shard] <= until_ms]
         if not (chunks := reading.oldest_chunks(self._writer, due_shards, b"", until_ms, limit)):
@@ -106,7 +140,6 @@ class DueIndex:
         return taken.at(np.lexsort((taken.jobs, taken.executions, taken.due_ms)))
 
     def _heads_ms(self) -> list[int]:
-        self.flush()
         if not self._stale:
             return self._first_ms
         cursor = self._writer.cursor(self._table)
@@ -117,7 +150,7 @@ class DueIndex:
         return self._first_ms
 
     def _put_many(self, jobs: Ints, due_ms: Ints, executions: Ints, entry_type: bytes) -> None:
-        self.flush()
+        self._flush_keys()
         new = ranges.pack(jobs, due_ms, executions, arrays.ints(list(entry_type)).repeat(len(jobs)))
         # Sorting by numbers first leaves little to do for the slower sort of strings.
         fields = new.view(DUE_RANGE)

@@ -76,7 +76,14 @@ class Taken:
         return taken
 
 
-class DueIndexOfLevel3(DueIndex):
+class DueIndexOfLevel5(DueIndex):
+    """The `DueIndex` of levels 4 and 5, which adds new jobs like any others."""
+
+    def put_new(self, jobs: list[int], due_ms: list[int]) -> None:
+        self.put_jobs(jobs, due_ms, rows.DUE_FIRST)
+
+
+class DueIndexOfLevel3(DueIndexOfLevel5):
     """The `DueIndex` of levels 1 to 3. It writes each change at once, and each row has one range (due/ranges.py)."""
 
     def next_due_ms(self, shards: Iterable[int]) -> int | None:

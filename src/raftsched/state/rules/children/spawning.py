@@ -125,8 +125,11 @@ def _seal(context: ApplyContext, family: Family, key: str, upload: Upload) -> Sp
     return Spawned(number, upload.size)
 
 
-def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
-    """Creates the jobs of a sealed spawn's next page. The spawn then queues again, behind those that are waiting."""
+def create_page(context: ApplyContext, upload: int, item: bytes) -> tuple[command_pb2.CreateJobs, JobColumns] | None:
+    """Creates the jobs of a sealed spawn's next page. The spawn then queues again, behind those that are waiting.
+
+    Returns the page and its jobs, unless they are about to be cancelled.
+    """
     spawn = families.get_spawn(context.writer, *keys.unpack_pair(item))
     value = _take_page(context, upload)
     page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
@@ -147,6 +150,8 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
         context.writer.put(
             context.tables.families, families.key_of(families.TO_CREATE, context.index + 1, upload), item
         )
+    is_cancelled = spawn.cancelled or families.get(context.writer, spawn.family).cancelled
+    return None if is_cancelled else (page.create_jobs, jobs)
 
 
 def discard_uploads(context: ApplyContext, family: Family) -> None:

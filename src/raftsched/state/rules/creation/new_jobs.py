@@ -77,7 +77,7 @@ def write_jobs(
     packed_jobs = id_columns.pack_id_range(first, len(job_rows))
     context.job_writer.append(writer, packed_jobs, job_rows)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, job_rows)
-    context.due.put_jobs(*due_first, rows.DUE_FIRST)
+    context.due.put_new(*due_first)
     context.due.put_jobs(*due_tick, rows.DUE_TICK)
     if any(jobs.payloads):
         payloads.append(writer, packed_jobs, jobs.payloads)
