@@ -1,10 +1,13 @@
-"""Grants executions that a lease has taken: stores their lease blocks, and collects what their workers need."""
+"""Grants executions that leases have taken: stores their lease blocks, and collects what their workers need."""
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.results import Leased
 from raftsched.state.rules import traces
 from raftsched.state.rules.dependencies import upstreams
@@ -12,26 +15,127 @@ from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.jobs import movable_payloads
 
 
-def grant(
-    context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
-) -> list[Leased]:
-    """Stores the lease blocks. `taken` has the records from before the lease, block after block."""
-    lease_blocks.add(context, taken, blocks)
-    return results_of(context, taken, blocks, progress)
+class Recipient(NamedTuple):
+    """Who gets a lease block of `size` executions. Its result goes to `leases[share]`, unless `leases` is None."""
+
+    session: int
+    token: int
+    size: int
+    leases: dict[int, Leased] | None
+    share: int
+
+
+class Grants:
+    """Collects the lease blocks of several selections, so that they are stored as one batch.
+
+    A block counts for its session and in the fair shares at once, and for limits and keys after `charge_limits`. But
+    until `store`, the store has its executions as PENDING, although they have left the ready queue. So call `store`
+    before anything that reads leases, or that ends executions.
+    """
+
+    def __init__(self, context: ApplyContext) -> None:
+        self._context = context
+        self._clear()
+
+    def _clear(self) -> None:
+        # The number of executions that are not stored yet.
+        self.size = 0
+        # For each selection: its executions, and the position in `_blocks` of each.
+        self._taken: list[ExecutionBatch] = []
+        self._block_of: list[Ints] = []
+        # How many of the selections the limits have counted.
+        self._charged = 0
+        # Parallel lists.
+        self._blocks: list[NewLeaseBlock] = []
+        self._recipients: list[Recipient] = []
+        self._progress: dict[int, ProgressRow] = {}
+
+    def add(
+        self, taken: ExecutionBatch, recipients: Sequence[Recipient], owners: Ints, progress: Mapping[int, ProgressRow]
+    ) -> None:
+        """Grants each execution of one selection to the recipient at its position in `owners`."""
+        context, blocks = self._context, _blocks_for(recipients, self.size)
+        lease_blocks.count_new(context, blocks, taken.first("suspicion"))
+        sessions = [one.session for one in recipients]
+        context.accounts.note_granted(arrays.ints(sessions)[owners], taken["profile"], sessions)
+        self._taken.append(taken)
+        self._block_of.append(owners + len(self._blocks))
+        self._blocks += blocks
+        self._recipients += recipients
+        self._progress |= progress
+        self.size = blocks[-1].part.stop
+
+    def charge_limits(self) -> None:
+        """Call it before a selection. It does nothing while there are no limits, and no execution waits for a key."""
+        context, limits = self._context, self._context.limits
+        if self.size and (limits.limited or limits.default or context.ready.key_queues):
+            self._charge_rest()
+
+    def _charge_rest(self) -> None:
+        if rest := self._taken[self._charged :]:
+            self._charge(ExecutionBatch.joined(rest))
+
+    def _charge(self, taken: ExecutionBatch) -> None:
+        context, self._charged = self._context, len(self._taken)
+        context.limits.acquire(columns := context.catalog.columns(taken["profile"]), context.now_ms)
+        for ready in context.ready_queues():
+            if ready.key_queues:
+                ready.key_queues.review(columns["concurrency_key"].tolist())
+
+    def store(self) -> None:
+        """Writes the executions and their lease blocks, and fills in the recipients' results."""
+        if not self.size:
+            return
+        context, blocks = self._context, self._blocks
+        taken, block_of = ExecutionBatch.joined(self._taken), np.concatenate(self._block_of)
+        sessions, tokens, _ = zip(*blocks, strict=True)
+        leased = taken.changed(
+            status=ExecutionState.LEASED,
+            attempt=taken["failures"] + 1,
+            session=arrays.ints(sessions)[block_of],
+            token=arrays.ints(tokens)[block_of],
+            leased_ms=context.now_ms,
+            started_ms=0,
+            ended_ms=0,
+        )
+        context.executions.write(leased)
+        context.accounts.note_stored()
+        by_block = taken.take(arrays.stable_order(block_of)) if len(blocks) > 1 else taken
+        lease_blocks.store(context, by_block, blocks)
+        if self._charged:
+            self._charge_rest()
+        else:
+            self._charge(by_block)
+        self._fill_in_results(by_block)
+        self._clear()
+
+    def _fill_in_results(self, by_block: ExecutionBatch) -> None:
+        recipients, blocks = self._recipients, self._blocks
+        if not (own := [one for one in recipients if one.leases is not None]):
+            return
+        if len(own) < len(recipients):
+            is_own = np.repeat([one.leases is not None for one in recipients], [one.size for one in recipients])
+            by_block, blocks = by_block.where(is_own), _blocks_for(own, 0)
+        for one, result in zip(own, results_of(self._context, by_block, blocks, self._progress), strict=True):
+            assert one.leases is not None
+            one.leases[one.share] = result
+
+
+def _blocks_for(recipients: Sequence[Recipient], start: int) -> list[NewLeaseBlock]:
+    return [NewLeaseBlock(one.session, one.token, slice(start, start := start + one.size)) for one in recipients]
 
 
 def results_of(
     context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
 ) -> list[Leased]:
-    """Returns a result for each lease block, but only on the proposer, which alone sends them to the workers."""
-    if not context.is_own:
-        return []
+    """Returns what the proposer sends to the workers. `taken` has the records before the lease, block after block."""
     event_counters.leased(context, taken)
     columns = taken.ids, taken["job"], taken["scheduled_for_ms"], taken["profile"]
     ids, jobs, scheduled_for_ms, profiles = (tuple(column.tolist()) for column in columns)
@@ -40,8 +144,8 @@ def results_of(
     payloads = _payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
-    traits = context.catalog.columns(taken["profile"]).counts
-    is_exclusive = any(one.has_key or one.skips_overlap or not one.fires_in_batches for one in traits)
+    profile_columns = context.catalog.columns(taken["profile"])
+    exclusive = profile_columns.each(_is_exclusive).tolist() if any(map(_is_exclusive, profile_columns.counts)) else ()
     lengths = _journal_lengths(context, ids)
     return [
         Leased(
@@ -58,11 +162,15 @@ def results_of(
             tenants=tenants[part],
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
-            is_exclusive=is_exclusive,
+            is_exclusive=any(exclusive[part]),
             journal_entries=lengths and {one: lengths[one] for one in ids[part] if one in lengths},
         )
         for session, token, part in blocks
     ]
+
+
+def _is_exclusive(traits: Traits) -> bool:
+    return traits.has_key or traits.skips_overlap or not traits.fires_in_batches
 
 
 def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int] | None:

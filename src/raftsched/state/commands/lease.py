@@ -1,6 +1,6 @@
 """Applies LeaseMany, which grants ready executions to many sessions, each as a lease block with its own token.
 
-Lease is the same for a single session.
+Lease is the same for a single session. Adjacent commands select in turn, and their leases are stored together.
 
 The ready queue chooses the executions by priority, tenant fairness and limits. This module bounds their size,
 ends executions that may no longer start, and writes the leases. Suspects, which are executions whose workers have
@@ -20,15 +20,13 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
-from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.granting import grant
+from raftsched.state.commands.granting import Grants, Recipient
 from raftsched.state.commands.probing import take_for_ejected
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import borrowing, failures, notes
-from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
@@ -79,16 +77,22 @@ def apply_leases(
 
     `context.token` must be the first command's token. Afterwards it is the last token that the last command has used.
     """
-    results = []
-    for at, (command, is_own) in enumerate(zip(commands, own, strict=True)):
-        if at:
-            context.flush()
+    grants, results = Grants(context), list[LeasedMany]()
+    leasing = None
+    for command, is_own in zip(commands, own, strict=True):
+        if leasing:
+            # Suspects are offered by the stored leases, and an ended execution may have made others ready.
+            if leasing.has_checked or context.suspects or grants.size >= MAX_EXECUTIONS:
+                grants.store()
+                context.flush()
+            grants.charge_limits()
             context.token += 1
         context.is_own = is_own
-        leasing = _Leasing(context, command)
+        leasing = _Leasing(context, command, grants)
         leasing.serve_all()
         context.use_tokens(max(0, len(leasing.served) - 1))
         results.append(LeasedMany(leasing.leases))
+    grants.store()
     return results
 
 
@@ -106,11 +110,11 @@ class _Leasing:
     """One LeaseMany while it is applied. A share is named by its position in the command.
 
     Invariant: each share in `served` has got exactly one lease block, with the next of `_tokens`. `leases` has those
-    blocks on the proposer, and stays empty on the other nodes.
+    blocks on the proposer once `grants` has stored them, and stays empty on the other nodes.
     """
 
-    def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany) -> None:
-        self._context = context
+    def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany, grants: Grants) -> None:
+        self._context, self._grants = context, grants
         shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
         self._shares = [_bounded(context, share) if share.most_leased else share for share in shares]
         self._tokens = count(context.token)
@@ -122,6 +126,8 @@ class _Leasing:
         self._left = MAX_EXECUTIONS
         # While an ejected worker is served, these replace the command's queues and the session's handlers.
         self._narrowed: tuple[list[int], HandlerSet] | None = None
+        # Whether any execution has needed a check, which may have ended it.
+        self.has_checked = False
         self.served: set[int] = set()
         self.leases: dict[int, Leased] = {}
 
@@ -133,23 +139,25 @@ class _Leasing:
         for buckets in context.limits.buckets:
             if buckets.empty:
                 context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
-        budget, suspects = Budget(context.writer), context.suspects
+        self._budget, suspects = Budget(context.writer), context.suspects
         if ejected := context.outliers.ejections.by_session:
             for at in [at for at, session in sessions.items() if session in ejected]:
-                self._serve_ejected(at, sessions.pop(at), budget)
+                self._serve_ejected(at, sessions.pop(at))
         if suspects:
             for at, session in sessions.items():
+                self._store_own()
                 for ready, max_size in sources(context, session):
                     if ready is not context.ready and at not in self.served:
-                        self._serve([at], ready, max_size, budget)
+                        self._serve([at], ready, max_size)
             sessions = {
                 at: one for at, one in sessions.items() if at not in self.served and not suspects.runs_alone(one)
             }
         for _, alike in grouped([*map(self._handlers_of, sessions.values())], [*sessions]):
-            self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
+            self._serve(alike, context.ready, MAX_EXECUTIONS)
 
-    def _serve_ejected(self, at: int, session: int, budget: Budget) -> None:
+    def _serve_ejected(self, at: int, session: int) -> None:
         """Grants the probe or fill that the share asks for if it is due, or else work of the worker's other pools."""
+        self._store_own()
         context, probe = self._context, self._shares[at].probe
         handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
@@ -157,13 +165,13 @@ class _Leasing:
             if self._left and at not in self.served and pool in ejections:
                 only, fitting = ejected_offers.only(handlers, probe), partial(self._fitting, at)
                 taken = take_for_ejected(context, session, pool, ids[pool.queue], only, fitting)
-                if taken and (taken := _startable(context, taken)):
+                if taken and (taken := self._startable(taken)):
                     self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
             self._narrowed = [ids[queue] for queue in queues], left
             for ready, max_size in sources(context, session):
                 if at not in self.served:
-                    self._serve([at], ready, max_size, budget)
+                    self._serve([at], ready, max_size)
         self._narrowed = None
 
     def _fitting(self, at: int, found: ExecutionBatch) -> int:
@@ -175,16 +183,17 @@ class _Leasing:
         handlers = self._context.worker_groups.handlers_of(session)
         return self._context.occupancy.narrow(session, handlers, self._pooling) if self._pooling else handlers
 
-    def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int, budget: Budget) -> None:
+    def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int) -> None:
         """Makes one selection for shares whose sessions have the same handlers."""
+        self._store_own()
         context, shares = self._context, [self._shares[at] for at in positions]
         limit = min(sum(share.limit for share in shares), max_size, self._left)
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
         # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
         # execution would otherwise cost a whole command.
-        while not budget.is_spent and (chosen := self._take(ready, shares, limit, budget)):
+        while not self._budget.is_spent and (chosen := self._take(ready, shares, limit)):
             selection, (found, progress, _, _), owners = chosen
-            if len(taken := _startable(context, found)) < len(found):
+            if len(taken := self._startable(found)) < len(found):
                 ready.limits_eased(list(selection.allowance.spent))
                 owner_of = dict(zip(found.ids.tolist(), owners.tolist(), strict=True))
                 owners = arrays.ints([owner_of[execution] for execution in taken.ids.tolist()])
@@ -198,7 +207,7 @@ class _Leasing:
             context.writer.written_rows += _SELECTION_ROWS
 
     def _take(
-        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int, budget: Budget
+        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int
     ) -> tuple[Selection, Measured, Ints] | None:
         """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
         context = self._context
@@ -212,7 +221,7 @@ class _Leasing:
         while (selection := ready.select(queues, limit, handlers, Taker(session, max(0, limit - free_slots)))).parts:
             measured, owners = allocated(selection.ids())
             if not handlers.takes_large and _separate_large(context, ready, selection, measured.found):
-                if budget.is_spent:
+                if self._budget.is_spent:
                     return None
                 continue
             if len(owners) == len(measured.found):
@@ -249,35 +258,42 @@ class _Leasing:
         self._context.occupancy.left_retry_ms.update(dict.fromkeys(failed_on[stuck].tolist(), self._context.now_ms))
         return owners, stuck
 
+    def _startable(self, taken: ExecutionBatch) -> ExecutionBatch:
+        """Returns the executions that may still start, and ends the others."""
+        context = self._context
+        for check in checks_for(context, taken):
+            self.has_checked = True
+            self._store()
+            kept, _ = check(context, taken.execution_keys(), taken.rows())
+            if len(kept) < len(taken):
+                taken = _fetch(context, arrays.unpack(b"".join(kept)))
+        return taken
+
     def _grant(self, taken: ExecutionBatch, owners: Ints, progress: Mapping[int, ProgressRow]) -> None:
         """Leases each execution to the share at its position in `owners`."""
-        context = self._context
-        served, sizes = arrays.value_counts(owners)
-        blocks = [
-            NewLeaseBlock(self._shares[at].session, next(self._tokens), slice(stop - size, stop))
-            for at, size, stop in zip(served.tolist(), sizes.tolist(), sizes.cumsum().tolist(), strict=True)
+        context, (served, sizes) = self._context, arrays.value_counts(owners)
+        leases, positions = self.leases if context.is_own else None, served.tolist()
+        recipients = [
+            Recipient(self._shares[at].session, next(self._tokens), size, leases, at)
+            for at, size in zip(positions, sizes.tolist(), strict=True)
         ]
-        block_of = served.searchsorted(owners)
-        leased = taken.changed(
-            status=ExecutionState.LEASED,
-            attempt=taken["failures"] + 1,
-            session=arrays.ints([block.session for block in blocks])[block_of],
-            token=blocks[0].token + block_of,
-            leased_ms=context.now_ms,
-            started_ms=0,
-            ended_ms=0,
-        )
-        context.executions.write(leased)
-        context.accounts.count_leased(leased)
-        by_block = taken.take(arrays.stable_order(owners)) if len(blocks) > 1 else taken
-        self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
-        for block in blocks if self._pooling == command_pb2.POOLING_POOLED else ():
-            context.occupancy.note_pooled(block.session, block.token, block.part.stop - block.part.start)
-        for ready in context.ready_queues():
-            if ready.key_queues:
-                ready.key_queues.review(context.catalog.columns(taken["profile"])["concurrency_key"].tolist())
-        self.served.update(served.tolist())
-        self._left -= len(taken)
+        self._grants.add(taken, recipients, served.searchsorted(owners), progress)
+        for one in recipients if self._pooling == command_pb2.POOLING_POOLED else ():
+            context.occupancy.note_pooled(one.session, one.token, one.size)
+        self.served.update(positions)
+        self._left -= len(owners)
+
+    def _store_own(self) -> None:
+        """Call it before a further selection. Within a command, each selection is stored before the next is made."""
+        if self.served:
+            self._store()
+
+    def _store(self) -> None:
+        has_earlier = self._grants.size > MAX_EXECUTIONS - self._left
+        self._grants.store()
+        if has_earlier:
+            # The leases of earlier commands must not use up this command's budget.
+            self._budget = Budget(self._context.writer)
 
 
 def _bounded(context: ApplyContext, share: command_pb2.LeaseShare) -> command_pb2.LeaseShare:
@@ -344,15 +360,6 @@ def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     if any(traits.start_deadline_ms for traits in found):
         checks.append(start_deadline.without_expired)
     return checks
-
-
-def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
-    """Returns the executions that may still start, and ends the others."""
-    for check in checks_for(context, taken):
-        kept, _ = check(context, taken.execution_keys(), taken.rows())
-        if len(kept) < len(taken):
-            taken = _fetch(context, arrays.unpack(b"".join(kept)))
-    return taken
 
 
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:

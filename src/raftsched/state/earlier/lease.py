@@ -56,8 +56,9 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     batch = groups.as_batch(taken)
     block = NewLeaseBlock(command.session, context.token, slice(len(batch)))
     _add_lease_block(context, command.session, batch)
-    granted = results_of(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))
-    return granted[0] if granted else nothing(context, command.session)
+    if not context.is_own:
+        return nothing(context, command.session)
+    return results_of(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))[0]
 
 
 def _add_lease_block(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from operator import itemgetter
 
 import numpy as np
 
@@ -11,12 +12,11 @@ from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
 from raftsched.state.scheduler.cursors import SHARED, Scope
-from raftsched.state.scheduler.lanes import ENTRY, Entries
+from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
 from raftsched.state.scheduler.limits import tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.shares import ledgers
-from raftsched.state.scheduler.shares.ledgers import Resource
 from raftsched.state.scheduler.shares.rule import WHOLE
 from raftsched.state.scheduler.shares.tiers import Division
 from raftsched.state.scheduler.source import Source
@@ -57,8 +57,13 @@ class Selector:
             for division, counts in served:
                 self._held.append((division.held_paths(counts), counts[counts > 0]))
                 self._accounts.hold(*self._held[-1])
+            supply = [window.supply for window in windows]
+            is_contended = self._is_contended(windows, sum(supply))
+            if not (is_contended or self._allowance.limited or self._allowance.has_default or self._source.key_queues):
+                self._take_without_choice(windows, sum(supply))
+                break
             before = selection.size
-            served = self._pass(windows, self._left, limit)
+            served = self._pass(windows, arrays.ints(supply), self._division_of_slots(limit) if is_contended else None)
             selection.charged += [division.charge(counts, self._allowance.now_ms) for division, counts in served]
             self._left -= selection.size - before
         for paths, counts in self._held:
@@ -67,8 +72,10 @@ class Selector:
             self._source.key_queues.review(self._readmitted)
         if self._reservations and self._reservations.slots:
             self._source.limits_eased(self._reservations.slots)
-        order = sorted(selection.parts, key=lambda place: (self._queues.index(place[0]), place[1]))
-        selection.parts = {place: selection.parts[place] for place in order}
+        if len(selection.parts) > 1:
+            turns = {queue: turn for turn, queue in enumerate(self._queues)}
+            order = sorted(selection.parts, key=lambda place: (turns[place[0]], place[1]))
+            selection.parts = {place: selection.parts[place] for place in order}
 
     def _windows(self) -> list[Window]:
         """Returns a window with one tenant for each priority that can give an execution."""
@@ -88,18 +95,38 @@ class Selector:
         worker_group = self._handlers.digest if ready.foreign_groups(self._handlers) else SHARED
         return (self._source.suspicion, ready.queue, rank), worker_group
 
-    def _pass(self, windows: list[Window], wanted: int, limit: int) -> list[tuple[Division, Ints]]:
-        """Takes up to `wanted` executions. Returns the divisions that it has made, with each lane's final count."""
-        allowance, granted = self._allowance, arrays.ints([window.supply for window in windows])
-        slots = None
-        if self._is_lone_lane(windows):
-            granted = np.minimum(granted, wanted)
-        elif granted.sum() > wanted - (self._prefetch if self._accounts.table else 0):
-            slots = self._division_of_slots(wanted, limit)
+    def _is_contended(self, windows: list[Window], supply: int) -> bool:
+        """Whether the slots have to be divided. If they suffice, the pool's ledger may be closed."""
+        if not self._accounts.table:
+            # A lone lane has no rival, and no account that its executions would have to advance.
+            ready = windows[0].ready
+            return supply > self._left and not len(windows) == len(ready.tenants) == len(ready.groups) == 1
+        if supply > self._left - self._prefetch:
+            return True
+        if not (self._source.suspicion or self._selection.charged):
+            self._accounts.close_if_quiet(ledgers.ledger_of_pool(self._pool), self._allowance.now_ms)
+        return False
+
+    def _take_without_choice(self, windows: list[Window], supply: int) -> None:
+        """Takes what the lanes have, if they compete neither for slots, nor for limits or keys."""
+        for window in windows:
+            window.extend_to(supply)
+            ready = window.ready
+            popped = [
+                ready.pop(queue, ready.groups[lane >> KEY_BITS], lane, min(len(entries) // ENTRY_BYTES, self._left))
+                for queue, lanes in zip(window.tenants, window.lanes, strict=True)
+                for lane, entries in sorted(lanes.items(), key=itemgetter(1))
+            ]
+            self._selection.add(ready.queue, window.rank, np.frombuffer(b"".join(popped), ENTRY))
+
+    def _pass(self, windows: list[Window], supply: Ints, slots: Division | None) -> list[tuple[Division, Ints]]:
+        """Takes up to `_left` executions. Returns the divisions that it has made, with each lane's final count."""
+        allowance, wanted = self._allowance, self._left
+        if slots:
             queues, ranks = np.array([(window.ready.queue, window.rank) for window in windows], np.int64).T
-            granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, granted, arrays.ints([wanted]))
-        elif self._accounts.table and not (self._source.suspicion or self._selection.charged):
-            self._accounts.close_if_quiet(self._ledger().item(), allowance.now_ms)
+            granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, supply, arrays.ints([wanted]))
+        else:
+            granted = np.minimum(supply, wanted)
         cursors = self._extend(windows, granted)
         found = Candidates(windows, allowance)
         if allowance.circuits:
@@ -140,20 +167,12 @@ class Selector:
             return self._left
         return max(self._left - self._prefetch, int(won[is_quick].sum()))
 
-    def _is_lone_lane(self, windows: list[Window]) -> bool:
-        """Whether there is only one lane to choose from, and no account that its executions would have to advance."""
-        ready = windows[0].ready
-        return len(windows) == len(ready.tenants) == len(ready.groups) == 1 and not self._accounts.table
-
-    def _ledger(self) -> Ints:
-        return ledgers.ledgers_of(Resource.WORKER_POOL, arrays.ints([self._pool]))
-
-    def _division_of_slots(self, wanted: int, limit: int) -> Division:
-        accounts, ledger = self._accounts, self._ledger()
-        accounts.prepare(Resource.WORKER_POOL)
+    def _division_of_slots(self, limit: int) -> Division:
+        accounts, ledger = self._accounts, arrays.ints([ledgers.ledger_of_pool(self._pool)])
+        accounts.prepare_pool(self._pool)
         (held,), (running,) = accounts.held(ledger).tolist()
         slots = accounts.pools.slots(self._pool) + (0 if accounts.pools.has_stated_slots(self._session) else limit)
-        return Division(accounts, ledger, min(WHOLE, WHOLE * max(1, slots - running) // (held - running + wanted)))
+        return Division(accounts, ledger, min(WHOLE, WHOLE * max(1, slots - running) // (held - running + self._left)))
 
     def _pop(self, found: Candidates, counts: Ints, limits: LimitedLanes) -> tuple[Ints, list[tuple[Division, Ints]]]:
         """Moves executions from the lanes to the selection. Returns the counts that keys allow, and their division."""

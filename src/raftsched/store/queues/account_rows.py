@@ -1,10 +1,12 @@
 """The layout of the fair scheduler's accounts; state/scheduler/shares/accounts.py explains them.
 
-    share_accounts: (key of an account >> ROW_BITS) i64 -> for each such account: its key and its COLUMNS, all i64
+    share_accounts: row number i64 -> for each of up to PER_ROW accounts: its key and its COLUMNS, all i64
 
-Siblings have adjacent keys, so one row has several of the accounts that a lease changes.
+The accounts are in the order in which they were opened, so those of one lease share a few rows. All rows but the last
+are full.
 """
 
-ROW_BITS = 6
+# A full row fits into a page of 4 KiB.
+PER_ROW = 56
 COLUMNS = 8
 LEDGER, USED, CLOCK, COST, SAMPLES, PEAK, WEIGHT, CHARGED_MS = range(COLUMNS)

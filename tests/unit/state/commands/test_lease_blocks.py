@@ -26,8 +26,9 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
         context.executions.read(arrays.ints(sorted({*executions, OTHER}))).changed(session=SESSION)
     )
     block = lease_blocks.NewLeaseBlock(SESSION, context.token, slice(0, len(executions)))
-    lease_blocks.add(context, context.executions.read(arrays.ints(executions)), [block])
-    context.accounts.count_leased(context.executions.read(arrays.ints(executions)))
+    lease_blocks.count_new(context, [block], suspicion=0)
+    lease_blocks.store(context, leased := context.executions.read(arrays.ints(executions)), [block])
+    context.limits.acquire(context.catalog.columns(leased["profile"]), context.now_ms)
     return context, keys.lease(SESSION, 9)
 
 

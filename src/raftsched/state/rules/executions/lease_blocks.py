@@ -37,8 +37,17 @@ def newest(context: ApplyContext, session: int) -> list[rows.LeaseRow]:
     return [rows.LeaseRow.unpack(value) for key, value in found if key.startswith(prefix)]
 
 
-def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLeaseBlock]) -> None:
-    """Creates blocks, each with a deadline for each of its run timeouts. Their parts must cover `leased` in order."""
+def count_new(context: ApplyContext, blocks: Sequence[NewLeaseBlock], suspicion: int) -> None:
+    """Counts new blocks for their sessions. The caller must also `store` them, and charge them to the limits."""
+    for session, token, part in blocks:
+        context.occupancy.add_leased(session, token, size := part.stop - part.start)
+        context.state.leased += size
+        if suspicion:
+            context.suspects.count_leased(session, suspicion, size)
+
+
+def store(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLeaseBlock]) -> None:
+    """Writes blocks, each with a deadline for each of its run timeouts. Their parts must cover `leased` in order."""
     writer, tables, now_ms = context.writer, context.tables, context.now_ms
     columns = context.catalog.columns(profiles := leased["profile"])
     distinct = {traits.run_timeout_ms for traits in columns.counts}
@@ -47,20 +56,15 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLease
     else:
         each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
-    sizes = [len(leased.ids[block.part]) for block in blocks]
+    sizes = [part.stop - part.start for _, _, part in blocks]
     positions = arrays.id_range(0, len(blocks)).repeat(sizes)
     packed = lease_rows.pack_each(now_ms, timeouts, positions, leased.ids, profiles)
-    suspicion = leased.first("suspicion")
-    for (session, token, _), size, row, timeouts_ms in zip(blocks, sizes, packed, timeouts, strict=True):
+    for (session, token, _), row, timeouts_ms in zip(blocks, packed, timeouts, strict=True):
         writer.put(tables.leases, keys.lease(session, token), row)
         for timeout_ms in timeouts_ms:
             key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, token)
             writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
-        context.suspects.count_leased(session, suspicion, size)
-        context.occupancy.add_leased(session, token, size)
-    context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
-    context.limits.acquire(columns, now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:

@@ -10,11 +10,11 @@ An account has these columns (store/queues/account_rows.py). Times are in units 
 * PEAK: the longest recent slot time of one execution.
 * WEIGHT, CHARGED_MS: the weight and the time of the latest charge. LEDGER: the key of the root.
 
-Only a lease that has to choose opens accounts. A cluster without a backlog has none, and only counts what is held.
+Only a lease that has to choose opens accounts. A cluster without a backlog has none, and does not count what is held.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import compress
+from typing import NamedTuple
 
 import numpy as np
 
@@ -23,14 +23,14 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.shares import ledgers
 from raftsched.state.scheduler.shares.by_account import ByAccount
+from raftsched.state.scheduler.shares.hash_table import HashTable
 from raftsched.state.scheduler.shares.ledgers import RESOURCE_MASK, Resource
-from raftsched.state.scheduler.shares.sorted_table import SortedTable
 from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.store import arrays, rows
-from raftsched.store.arrays import Ints, Mask
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 from raftsched.store.jobs import key_holders
-from raftsched.store.queues.account_rows import CHARGED_MS, COLUMNS, COST, LEDGER, PEAK, ROW_BITS, SAMPLES, USED, WEIGHT
+from raftsched.store.queues.account_rows import CHARGED_MS, COLUMNS, COST, LEDGER, PEAK, PER_ROW, SAMPLES, USED, WEIGHT
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
 from raftsched.store.writer import Writer
 
@@ -44,8 +44,15 @@ _MOST_SAMPLES = 3
 MAX_ACCOUNTS = 65_536
 # Contention is over once no lease has had to choose for this long, and one finds no backlog.
 QUIET_MS = 10_000
-# The counts of held executions may have this many keys for each that is in use, and one more for each account.
+# The unused keys among the counts of held executions are dropped whenever the keys have multiplied by this.
 _SPARSE = 4
+
+
+class _Granted(NamedTuple):
+    """Leased executions, as the fields that decide their accounts."""
+
+    sessions: Ints
+    profiles: Ints
 
 
 class Accounts:
@@ -53,13 +60,13 @@ class Accounts:
 
     Only the core thread uses it. Invariants:
 
-    * `table` and the store differ only in the keys of `_unwritten`.
-    * `_held` agrees with the stored leases and stopping handlers for the resources in `_counted`, and has no others.
-    * After `start`, `_counted` has WORKER_POOL and the resource of each account, apart from RATE. Further ones change
-      no decision.
+    * `table` and the store differ only in the rows of `_unwritten`. All replicas have the accounts in the same order.
+    * `_held` agrees with the stored leases, the stopping handlers and `_granted` for the resources in `_counted`, and
+      has no others.
+    * After `start`, `_counted` has the resource of each account, apart from RATE. Further ones change no decision.
 
-    `_held` is not stored. All leases are counted again when a kind of limit is first contended, and when a session with
-    leases changes its pool.
+    `_held` is not stored. All leases are counted again when a kind of resource becomes contended, and when a session
+    with leases changes its pool.
     """
 
     def __init__(
@@ -70,32 +77,65 @@ class Accounts:
         self.read = read
         self.pools = pools
         pools.has_stopping = lambda session: any(key_holders.handlers(writer, session))
-        self.table = SortedTable(COLUMNS)
+        self.table = HashTable(COLUMNS)
         stored = b"".join(writer.cursor(writer.tables.share_accounts).iternext(keys=False))
         records = arrays.unpack(stored).reshape(-1, 1 + COLUMNS)
         positions = self.table.include(records[:, 0])
         self.table.rows[positions] = records[:, 1:]
-        self._unwritten: list[Ints] = []
+        self._unwritten: set[int] = set()
+        # The position of an account that was charged recently. It spares `trim` a search.
+        self._recent = 0
         # By key: the number of leased executions, and how many of them are RUNNING.
-        self._held = SortedTable(2)
+        self._held = HashTable(2)
         self._counted: set[Resource] = set()
+        # The size of `_held` when its unused keys were last dropped.
+        self._held_in_use = 0
+        # Counting goes on without accounts until this many more executions have ended, which pays for the last recount.
+        self._counts_for = 0
+        # The leases that are not stored yet: those that `_held` includes, and the others with their worker pools.
+        self._granted: list[_Granted] = []
+        self._uncounted: list[_Granted] = []
+        self._uncounted_pools: set[int] = set()
 
     def start(self) -> None:
         """Begins to count what is held, once leases follow fair shares."""
-        for resource in {Resource.WORKER_POOL, *(self.table.rows[:, LEDGER] & RESOURCE_MASK).tolist()}:
-            self.prepare(Resource(resource))
+        self._count_all({*map(Resource, arrays.distinct(self.table.rows[1:, LEDGER] & RESOURCE_MASK).tolist())})
 
     # --- for leases ---
 
     def prepare(self, resource: Resource) -> None:
         """Call it before reading or opening the resource's accounts, while leases and executions' states agree."""
-        missing = {resource} - self._counted - {Resource.RATE}
+        self._count_all({resource})
+        self._count_granted()
+
+    def prepare_pool(self, pool: int) -> None:
+        """Like `prepare`, for the accounts of only one worker pool."""
+        self._count_all({Resource.WORKER_POOL})
+        if pool - pool % 2 in self._uncounted_pools:
+            self._count_granted()
+
+    def _count_all(self, resources: set[Resource]) -> None:
+        missing = resources - self._counted - {Resource.RATE}
         self._counted |= missing
         if self.pools.take_moved():
-            self._held, missing = SortedTable(2), self._counted
-        for leased in self._all_leased() if missing else ():
+            self._held, missing = HashTable(2), self._counted
+        if not missing:
+            return
+        self._counts_for = 0
+        self._hold_granted(missing, self._granted)
+        for leased in self._all_leased():
+            self._counts_for += len(leased)
             for one in missing:
                 self.hold(self._paths(one, leased), 1, _is_running(leased))
+
+    def _count_granted(self) -> None:
+        self._hold_granted(self._counted, self._uncounted)
+        self._granted += self._uncounted
+        self._uncounted, self._uncounted_pools = [], set()
+
+    def _hold_granted(self, resources: set[Resource], granted: list[_Granted]) -> None:
+        for resource in resources if granted else ():
+            self.hold(self._paths_of(resource, *map(np.concatenate, zip(*granted, strict=True))), 1)
 
     def held(self, keys: Ints) -> Ints:
         """Returns two columns: the leased executions under each key, and the RUNNING ones."""
@@ -110,39 +150,52 @@ class Accounts:
                 column[positions] += by_key.sums(np.full(paths.shape[1], change, np.int64))
 
     def open(self, keys: Ints) -> Ints:
-        """Returns the positions in `table` of accounts that the caller will change. It must give each a weight."""
-        self._changed(keys)
-        return self.table.include(keys)
+        """Returns the positions in `table` of distinct accounts that the caller will change, and give a weight."""
+        self._changed(positions := self.table.include(keys))
+        return positions
 
     def restore(self, keys: Ints, before: Ints) -> None:
         """Gives opened accounts their earlier rows back."""
-        self.table.rows[self.table.find(keys)] = before
-        self.table.remove(self.table.rows[:, WEIGHT] == 0)
+        self.table.rows[positions := self.table.find(keys)] = before
+        self._changed(positions)
+        self._remove(positions[before[:, WEIGHT] == 0])
 
     def close_if_quiet(self, ledger: int, now_ms: int) -> None:
         """Removes a ledger whose resource has been found to suffice, unless it was contended just now."""
         (root,) = self.table.get(arrays.ints([ledger]))
         if root[WEIGHT] and abs(now_ms - root[CHARGED_MS]) > QUIET_MS:
-            self._remove(self.table.rows[:, LEDGER] == ledger)
+            self._remove(np.flatnonzero(self.table.rows[:, LEDGER] == ledger))
 
     def trim(self, now_ms: int, *, ready: int, leased: int) -> None:
         """Removes surplus accounts after a command, given the numbers of all ready and leased executions."""
-        if ready and len(self.table) <= MAX_ACCOUNTS:
-            return
-        charged_ms = self.table.rows[:, CHARGED_MS]
-        if not ready and (not leased or abs(now_ms - charged_ms.max()) > QUIET_MS):
-            self._remove(np.ones(len(charged_ms), np.bool_))
+        if not ready and (not leased or self._is_quiet(now_ms)):
+            self._remove(arrays.id_range(1, len(self.table)))
+            self._stop_counting()
         elif len(self.table) > MAX_ACCOUNTS:
-            # After a clock rewind, old charges lie in the future.
-            ages_ms = np.abs(now_ms - charged_ms)
-            self._remove(ages_ms >= np.sort(ages_ms)[MAX_ACCOUNTS * 3 // 4])
+            ages_ms = self._ages_ms(now_ms)
+            self._remove(1 + np.flatnonzero(ages_ms >= np.sort(ages_ms)[MAX_ACCOUNTS * 3 // 4]))
+
+    def _is_quiet(self, now_ms: int) -> bool:
+        """Whether no account has been charged within QUIET_MS."""
+        charged_ms = self.table.rows[1:, CHARGED_MS]
+        if self._recent >= len(charged_ms) or abs(now_ms - charged_ms[self._recent]) > QUIET_MS:
+            self._recent = int(self._ages_ms(now_ms).argmin())
+        return abs(now_ms - charged_ms.item(self._recent)) > QUIET_MS
+
+    def _ages_ms(self, now_ms: int) -> Ints:
+        # After a clock rewind, old charges lie in the future.
+        return np.abs(now_ms - self.table.rows[1:, CHARGED_MS])
 
     # --- for the start and the end of executions ---
 
-    def count_leased(self, leased: ExecutionBatch) -> None:
-        """Counts executions that have become LEASED. The batch must have their new sessions."""
-        for resource in self._counted:
-            self.hold(self._paths(resource, leased), 1)
+    def note_granted(self, sessions: Ints, profiles: Ints, distinct_sessions: Iterable[int]) -> None:
+        """Counts new leases. Call `note_stored` once they are stored, and before any execution starts or ends."""
+        self._uncounted.append(_Granted(sessions, profiles))
+        self._uncounted_pools |= self.pools.of_sessions(distinct_sessions)
+
+    def note_stored(self) -> None:
+        self._count_granted()
+        self._granted = []
 
     def count_running(self, started: ExecutionBatch) -> None:
         for resource in self._counted:
@@ -150,7 +203,7 @@ class Accounts:
 
     def keep_running(self, leased: ExecutionBatch) -> None:
         """Takes the place of `settle` for handlers that outlast their leases. They count as RUNNING."""
-        if unreported := leased.where(_is_running(leased) == 0):
+        if self._counted and (unreported := leased.where(_is_running(leased) == 0)):
             self.count_running(unreported)
 
     def settle_stopped(self, handlers: Iterable[key_holders.StoppingHandler], now_ms: int) -> None:
@@ -166,7 +219,7 @@ class Accounts:
         """
         if not self._counted:
             return
-        self.prepare(Resource.WORKER_POOL)
+        self._count_all(set())
         for resource in self._counted:
             if not self.table:
                 self.hold(self._paths(resource, ended), -1, -_is_running(ended))
@@ -177,14 +230,15 @@ class Accounts:
             has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
             used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
             self._settle(ByAccount(self._paths(resource, ended)), is_running, has_run, used)
-        self._shrink_held()
+        self._counts_for -= len(ended)
+        if self._counts_for <= 0 and not self.table:
+            self._stop_counting()
+        elif len(self._held) > _SPARSE * self._held_in_use + len(self.table):
+            self._held.remove(1 + np.flatnonzero(self._held.rows[1:, 0] == 0))
+            self._held_in_use = len(self._held)
 
-    def _shrink_held(self) -> None:
-        """Drops unused keys once they are most. An idle cluster also stops counting for limits."""
-        if _SPARSE * np.count_nonzero(self._held.rows[:, 0]) + len(self.table) < len(self._held):
-            self._held.remove(self._held.rows[:, 0] == 0)
-        if not (self._held or self.table):
-            self._counted &= {Resource.WORKER_POOL}
+    def _stop_counting(self) -> None:
+        self._counted, self._held, self._held_in_use = set(), HashTable(2), 0
 
     def _settle(self, by_key: ByAccount, is_running: Ints, has_run: Ints, used: Ints) -> None:
         counts, samples, total = by_key.sums(np.ones(len(used), np.int64)), by_key.sums(has_run), by_key.sums(used)
@@ -205,12 +259,15 @@ class Accounts:
         found[:, COST], found[:, SAMPLES] = new_cost, np.minimum(known + samples, _MOST_SAMPLES)
         self.table.rows[positions] = found
         self.table.rows[0] = 0
-        self._changed(by_key.keys[positions != 0])
+        self._changed(positions[positions != 0])
 
     def _paths(self, resource: Resource, leased: ExecutionBatch) -> Ints:
-        columns = self._catalog.columns(leased["profile"])
+        return self._paths_of(resource, leased["session"], leased["profile"])
+
+    def _paths_of(self, resource: Resource, sessions: Ints, profiles: Ints) -> Ints:
+        columns = self._catalog.columns(profiles)
         is_pool = resource == Resource.WORKER_POOL
-        ids = self.pools.of_executions(leased["session"], columns) if is_pool else columns[resource.name.lower()]
+        ids = self.pools.of_executions(sessions, columns) if is_pool else columns[resource.name.lower()]
         lanes, ranks = ledgers.lane_ids(columns["handler"], columns["namespace"]), LOWEST_RANK - columns["priority"]
         return ledgers.paths(ledgers.ledgers_of(resource, ids), columns["queue"], ranks, columns["tenant"], lanes)
 
@@ -223,29 +280,27 @@ class Accounts:
 
     # --- storing ---
 
-    def _remove(self, is_unwanted: Mask) -> None:
-        self._changed(self.table.remove(is_unwanted))
-        self._shrink_held()
+    def _remove(self, positions: Ints) -> None:
+        if len(positions):
+            # All later accounts move up.
+            self._changed(np.arange(positions.min(), len(self.table) + 1))
+            self.table.remove(positions)
 
-    def _changed(self, keys: Ints) -> None:
-        self._unwritten.append(keys)
+    def _changed(self, positions: Ints) -> None:
+        self._unwritten.update(arrays.distinct((positions - 1) // PER_ROW).tolist())
         self._writer.defer(self._write)
 
     def _write(self) -> None:
-        numbers, self._unwritten = arrays.distinct(np.concatenate(self._unwritten) >> ROW_BITS), []
-        starts = self.table.keys.searchsorted(numbers << ROW_BITS)
-        sizes = self.table.keys.searchsorted(numbers << ROW_BITS | (1 << ROW_BITS) - 1, "right") - starts
-        stops = sizes.cumsum()
-        positions = arrays.id_range(0, int(sizes.sum())) + (starts + sizes - stops).repeat(sizes)
+        numbers, self._unwritten = arrays.ints(sorted(self._unwritten)), set()
+        positions = (numbers[:, np.newaxis] * PER_ROW + arrays.id_range(1, PER_ROW)).ravel()
+        positions = positions[positions <= len(self.table)]
         records = np.empty((len(positions), 1 + COLUMNS), arrays.STORED_INT)
         records[:, 0], records[:, 1:] = self.table.keys[positions], self.table.rows.take(positions, axis=0)
-        packed = records.view(np.uint8).ravel().data
-        offsets = (stops * (1 + COLUMNS) * arrays.STORED_INT.itemsize).tolist()
-        values = [packed[start:stop] for start, stop in zip([0, *offsets], offsets, strict=False)]
-        writer, table = self._writer, self._writer.tables.share_accounts
+        values = [records[start : start + PER_ROW].tobytes() for start in range(0, len(records), PER_ROW)]
+        writer, table, row_keys = self._writer, self._writer.tables.share_accounts, arrays.as_keys(numbers)
         with writer.uncounted():
-            writer.put_many_noted(table, [*compress(arrays.as_keys(numbers), values)], filter(None, values))
-            writer.delete_many(table, [key for key, _ in writer.get_many(table, arrays.as_keys(numbers[sizes == 0]))])
+            writer.put_many_noted(table, row_keys[: len(values)], values)
+            writer.delete_many(table, [key for key, _ in writer.get_many(table, row_keys[len(values) :])])
 
 
 def _as_running(handlers: Iterable[key_holders.StoppingHandler]) -> ExecutionBatch:

@@ -6,6 +6,7 @@ key, plus its own id. If two keys should ever collide, their members would merel
 """
 
 from enum import IntEnum
+from functools import lru_cache
 
 import numpy as np
 
@@ -36,6 +37,11 @@ def hashed(keys: Ints) -> Ints:
 
 def ledgers_of(resource: Resource, ids: Ints) -> Ints:
     return hashed(ids) & ~RESOURCE_MASK | int(resource)
+
+
+@lru_cache(maxsize=4_096)
+def ledger_of_pool(pool: int) -> int:
+    return ledgers_of(Resource.WORKER_POOL, np.array([pool], np.int64)).item()
 
 
 def lane_ids(handlers: Ints, namespaces: Ints) -> Ints:

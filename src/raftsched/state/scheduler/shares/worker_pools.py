@@ -5,7 +5,7 @@ against it in another, where only other handlers or queues may run.
 """
 
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import repeat
 
 from raftsched.model.handler_sets import HandlerSet
@@ -60,6 +60,10 @@ class WorkerPools:
         """Returns the pool whose slots a lease for these of the session's handlers fills."""
         separate = self._occupancy.slot_pools.get(session)
         return self._pools[session] + bool(separate and handlers.names and separate.handlers.has_all(handlers.names))
+
+    def of_sessions(self, sessions: Iterable[int]) -> set[int]:
+        """Returns the sessions' pools, without their second pools."""
+        return {*map(self._pools.__getitem__, sessions)}
 
     def of_executions(self, sessions: Ints, profiles: ProfileColumns) -> Ints:
         if len(self._members) == 1:
