@@ -145,7 +145,8 @@ def results_of(
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
     profile_columns = context.catalog.columns(taken["profile"])
-    exclusive = profile_columns.each(_is_exclusive).tolist() if any(map(_is_exclusive, profile_columns.counts)) else ()
+    kinds = {*map(_is_exclusive, profile_columns.counts)}
+    exclusive = profile_columns.each(_is_exclusive).tolist() if len(kinds) > 1 else [*kinds] * len(ids)
     lengths = _journal_lengths(context, ids)
     return [
         Leased(
@@ -184,9 +185,11 @@ def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     writer, tables = context.writer, context.tables
     # In order of key, LMDB's cursor often finds the next row on its current page.
     order = arrays.stable_order(jobs := taken["job"])
+    places = order.copy()
+    places[order] = np.arange(order.size)
     with writer.prefetching("payloads", jobs):
         found = writer.get_each(tables.payloads, arrays.as_keys(jobs[order]))
-    payloads = [found[at] or b"" for at in arrays.stable_order(order).tolist()]
+    payloads = [found[at] or b"" for at in places.tolist()]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
         key = movable_payloads.key_of(writer, keys.pack_id(taken.ids.item(at)))
         (payloads[at],) = writer.get_all(tables.execution_payloads, [key])

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from itertools import count
+from operator import attrgetter
 from typing import NamedTuple
 
 import numpy as np
@@ -193,11 +194,11 @@ class _Leasing:
         # execution would otherwise cost a whole command.
         while not self._budget.is_spent and (chosen := self._take(ready, shares, limit)):
             selection, (found, progress, _, _), owners = chosen
-            if len(taken := self._startable(found)) < len(found):
+            if (taken := self._startable(found)) is not found:
                 ready.limits_eased(list(selection.allowance.spent))
                 owner_of = dict(zip(found.ids.tolist(), owners.tolist(), strict=True))
                 owners = arrays.ints([owner_of[execution] for execution in taken.ids.tolist()])
-            if taken and ready.suspicion & BORROWS:
+            if ready.suspicion & BORROWS and taken:
                 # The selection has throttled the limits that it has used up, but they do not bind the next borrower.
                 ready.limits_eased(list(selection.allowance.spent))
                 taken = _fetch(context, [one for one in taken.ids.tolist() if borrowing.confirm(context, one)])
@@ -224,7 +225,7 @@ class _Leasing:
                 if self._budget.is_spent:
                     return None
                 continue
-            if len(owners) == len(measured.found):
+            if owners.size == measured.sizes.size:
                 owners, left = self._place_retries(shares, measured, owners)
                 if left:
                     in_turn = _fetch(context, selection.ids_by_turn())
@@ -320,7 +321,7 @@ def nothing(context: ApplyContext, session: int) -> Leased:
 def asked_queues(context: ApplyContext, command: command_pb2.Lease | command_pb2.LeaseMany) -> list[int]:
     """Returns the ids of the command's queues that exist and are not paused, in order."""
     names = [name for name in command.queues[:SESSION_QUEUES_MAX] if name not in context.queues.pauses]
-    return list(dict.fromkeys(queue for queue in map(context.catalog.find_queue, names) if queue is not None))
+    return [*filter(None, dict.fromkeys(map(context.catalog.find_queue, names)))]
 
 
 def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
@@ -355,23 +356,23 @@ def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     checks: list[Check] = [_without_cancelled] if context.cancelling else []
     if family_walks.any_exists(context.writer):
         checks.append(cancelling.without_cancelled)
-    if any(traits.max_elapsed_ms for traits in found):
+    if any(map(attrgetter("max_elapsed_ms"), found)):
         checks.append(failures.without_late)
-    if any(traits.start_deadline_ms for traits in found):
+    if any(map(attrgetter("start_deadline_ms"), found)):
         checks.append(start_deadline.without_expired)
     return checks
 
 
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
     found = context.executions.read_ready(arrays.ints(selected))
-    if np.count_nonzero(is_in(found, LEASE)) < len(found):
+    if np.count_nonzero(is_in(found, LEASE)) < found.ids.size:
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 
 
 def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> Measured:
     """Reads the progress of executions, and applies the bounds on a whole selection."""
-    fitting, sizes, ids = len(found), found.payload_bytes, found.ids.tolist()
+    fitting, sizes, ids = found.ids.size, found.payload_bytes, found.ids.tolist()
     if upstreams.any_depends(context, found):
         counts = arrays.ints(upstreams.count_each(context, found))
         fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
@@ -387,7 +388,7 @@ def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: i
 
 def _count_within(limit: int, sizes: Ints) -> int:
     """Returns how many leading sizes fit within the limit. The first always fits, or it could never be leased."""
-    return int(np.count_nonzero(sizes.cumsum() <= limit)) or 1
+    return int(sizes.cumsum().searchsorted(limit, "right")) or 1
 
 
 def _without_cancelled(

@@ -80,13 +80,14 @@ class Catalog(ProfileCache):
         # kept executions. Levels 1 to 3 use them to skip work.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
-        # Caches `namespace_of`, by the (kind, id) of the interned name.
+        # Caches `namespace_named`, by the (kind, id) of the interned name.
         self._lane_namespaces: dict[tuple[int, int], str] = {}
         # Caches `intern_profiles`. It is cleared when any profile is removed.
         self._profile_ids: dict[bytes, int] = {}
         # The decoded schedules, by the 4-byte ids that rows hold.
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
+        self._queue_ids: dict[str, int] = {}
         self._handler_names: dict[int, str] = {}
         # By queue: the one lane that all its jobs have had, b"" if they have had several, or None if it has had no job.
         # It caches the rows `meta_keys.meta_sole_lane`.
@@ -128,13 +129,12 @@ class Catalog(ProfileCache):
         return None if found and ticks.HasField("definition") and ticks.definition != found.message else found
 
     def queue_name(self, queue: int) -> str:
-        name = self._queue_names.get(queue)
-        if name is None:
+        if queue not in self._queue_names:
             value = self._writer.get(self._tables.interned, keys.interned_text(keys.QUEUE, queue))
             if value is None:
                 raise ImpossibleState(f"queue {queue} has no name")
-            name = self._queue_names[queue] = value.decode()
-        return name
+            self._queue_names[queue] = value.decode()
+        return self._queue_names[queue]
 
     def handler_name(self, handler: int) -> str:
         if handler not in self._handler_names:
@@ -144,7 +144,10 @@ class Catalog(ProfileCache):
 
     def namespace_of(self, lane: bytes) -> str:
         """Returns the namespace of a lane, or "" for a lane from before lanes were split by namespace."""
-        name = lane_keys.namespace_name(lane)
+        return self.namespace_named(lane_keys.namespace_name(lane))
+
+    def namespace_named(self, name: tuple[int, int]) -> str:
+        """Like `read_namespace`, but cached."""
         if name not in self._lane_namespaces:
             self._lane_namespaces[name] = read_namespace(self._writer, name)
         return self._lane_namespaces[name]
@@ -160,11 +163,12 @@ class Catalog(ProfileCache):
 
     def find_queue(self, name: str) -> int | None:
         """Returns the interned id of a queue, or None if its name is not interned."""
+        if name in self._queue_ids:
+            return self._queue_ids[name]
         key = keys.interned(keys.QUEUE, name)
-        if len(key) > keys.MAX_KEY_BYTES:
+        if len(key) > keys.MAX_KEY_BYTES or (value := self._writer.get(self._tables.interned, key)) is None:
             return None
-        value = self._writer.get(self._tables.interned, key)
-        return keys.unpack_small_id(value) if value is not None else None
+        return self._queue_ids.setdefault(name, keys.unpack_small_id(value))
 
     def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
         """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""
@@ -309,6 +313,7 @@ class Catalog(ProfileCache):
         if kind == keys.QUEUE:
             self._writer.delete(self._tables.meta, meta_keys.meta_sole_lane(number))
             self._queue_names.pop(number, None)
+            self._queue_ids.pop(value.decode(), None)
             self._sole_lanes.pop(number, None)
         elif kind == keys.HANDLER:
             self._handler_names.pop(number, None)

@@ -105,8 +105,8 @@ class ProfileColumns:
         return len(self._records)
 
     def __getitem__(self, field: str) -> Ints:
-        shared = self._table.columns.get(field)
-        found: Ints = self._records[field].astype(np.int64) if shared is None else shared.values[self._settings]
+        shared = self._table.columns
+        found: Ints = shared[field].values[self._settings] if field in shared else self._records[field].astype(np.int64)
         return found
 
     @property

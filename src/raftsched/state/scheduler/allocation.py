@@ -20,8 +20,8 @@ def allocate(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
     The shares' limits must add up to at least the number of executions. The result is shorter than `sizes` if their
     limits in bytes leave no room for the rest, but it is never empty.
     """
-    turns = _turns(shares, len(sizes))
-    owners, total_bytes = turns[: len(sizes)], int(sizes.sum())
+    turns = _turns(shares, sizes.size)
+    owners, total_bytes = turns[: sizes.size], int(np.add.reduce(sizes))
     limits_bytes = [share.bytes_limit or total_bytes for share in shares]
     if total_bytes <= min(limits_bytes):
         return owners

@@ -47,7 +47,7 @@ class Window:
 
         `wait` is called for whatever is throttled, with the slot of the exhausted limit and the callback that ends it.
         """
-        self.rank, self.ready = rank, ready
+        self.rank, self.ready, self.foreign = rank, ready, foreign
         self._allowance, self._wait = allowance, wait
         if allowance.limited:
             self._throttle_handlers()

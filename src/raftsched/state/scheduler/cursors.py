@@ -46,7 +46,7 @@ class Cursors:
             self._cursors.setdefault((suspicion, queue, rank), {}).setdefault(group, {})[owner] = int.from_bytes(value)
 
     def get(self, scope: Scope, group: bytes) -> Mapping[int, int]:
-        return self._cursors.get(scope, {}).get(group, {})
+        return self._cursors[scope].get(group, {}) if scope in self._cursors else {}
 
     def move(
         self, scope: Scope, group: bytes, moved: Mapping[int, int], serving: Callable[[], Iterable[HandlerSet]]
@@ -69,7 +69,7 @@ class Cursors:
             self._changed(scope, group, [tenant for tenant in tenants if cursors.pop(tenant, None) is not None])
 
     def forget(self, scope: Scope) -> None:
-        for group, cursors in self._cursors.pop(scope, {}).items():
+        for group, cursors in self._cursors.pop(scope).items() if scope in self._cursors else ():
             self._changed(scope, group, cursors)
 
     @contextmanager

@@ -16,7 +16,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from heapq import nsmallest
 from itertools import filterfalse
-from operator import invert
+from operator import attrgetter, invert
 
 import numpy as np
 
@@ -42,6 +42,7 @@ _KEY = 15 << 32
 # More than any lease asks for.
 _UNLIMITED = 1 << 29
 _MOST_HEAVY = 256
+_HAS_KEY = attrgetter("has_concurrency_key")
 DEFAULT_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_TENANT, DEFAULT_LIMIT_TENANT)
 ALL_HANDLERS_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_HANDLER, ALL_HANDLERS)
 
@@ -361,7 +362,7 @@ class Limits:
     def acquire(self, profiles: ProfileColumns, now_ms: int) -> None:
         """Counts newly leased executions, and charges them to the rate limits."""
         self._count(slots := self._by_slot(profiles), 1)
-        for slot in self._rated(slots):
+        for slot in self._rated(slots) if self._limits else ():
             self._change_bucket(slot, -slots[slot], now_ms)
         self._charge(profiles, slots, 1, now_ms)
 
@@ -373,7 +374,7 @@ class Limits:
             of_tenants = {slot: ((rate, sign * slots[slot]),) for slot in self._under_default(slots, self.default)}
             self.tenant_buckets.charge(of_tenants, now_ms)
         of_keys: dict[int, list[tuple[Rate, int]]] = {}
-        if any(traits.has_concurrency_key for traits in profiles.counts):
+        if any(map(_HAS_KEY, profiles.counts)):
             rated = profiles.take(profiles["concurrency_rate"].nonzero()[0])
             pairs = zip(rated["concurrency_key"].tolist(), rated["concurrency_rate"].tolist(), strict=True)
             for (key, per_1000_s), count in Counter(pairs).items():
@@ -444,7 +445,7 @@ class Limits:
         for traits, count in profiles.counts.items():
             for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler):
                 slots[slot] = slots.get(slot, 0) + count
-        if any(traits.has_concurrency_key for traits in profiles.counts):
+        if any(map(_HAS_KEY, profiles.counts)):
             slots.update(arrays.counts_by_value(profiles["concurrency_key"] | _KEY))
             # Concurrency key 0 means that the profile has no key.
             slots.pop(_KEY, None)

@@ -11,7 +11,7 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import BORROWS
-from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
+from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler import key_queues, lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
@@ -240,7 +240,7 @@ class ReadyQueue:
 
     def _new_group(self, group: int) -> LaneGroup:
         handler, namespace, concurrency_limit, rate = lanes.unpack_group(group)
-        names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
+        names = self._catalog.handler_name(handler), self._catalog.namespace_named((keys.NAMESPACE, namespace))
         return LaneGroup(
             group << KEY_BITS,
             *names,

@@ -35,8 +35,8 @@ class Selection:
     def size(self) -> int:
         return sum(map(len, self.parts.values())) // ENTRY.itemsize
 
-    def add(self, queue: int, rank: int, entries: Records) -> None:
-        self.parts[queue, rank] = self.parts.get((queue, rank), b"") + entries.tobytes()
+    def add(self, queue: int, rank: int, entries: bytes) -> None:
+        self.parts[queue, rank] = self.parts.get((queue, rank), b"") + entries
 
     def entries(self) -> Records:
         return np.frombuffer(b"".join(self.parts.values()), ENTRY)

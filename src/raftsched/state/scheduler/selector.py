@@ -57,10 +57,10 @@ class Selector:
             for division, counts in served:
                 self._held.append((division.held_paths(counts), counts[counts > 0]))
                 self._accounts.hold(*self._held[-1])
-            supply = [window.supply for window in windows]
-            is_contended = self._is_contended(windows, sum(supply))
+            total = sum(supply := [window.supply for window in windows])
+            is_contended = self._is_contended(windows, total)
             if not (is_contended or self._allowance.limited or self._allowance.has_default or self._source.key_queues):
-                self._take_without_choice(windows, sum(supply))
+                self._take_without_choice(windows, total)
                 break
             before = selection.size
             served = self._pass(windows, arrays.ints(supply), self._division_of_slots(limit) if is_contended else None)
@@ -81,19 +81,19 @@ class Selector:
         """Returns a window with one tenant for each priority that can give an execution."""
         source, found = self._source, []
         for queue in self._queues:
-            for rank, ready in sorted(source.open_priorities(queue, self._allowance).items()):
+            priorities = source.open_priorities(queue, self._allowance)
+            for rank, ready in sorted(priorities.items()) if priorities else ():
                 if ready.open_tenants.size:
-                    place, foreign = self._place(ready, rank), ready.foreign_groups(self._handlers)
+                    place = self._place(queue, rank, foreign := ready.foreign_groups(self._handlers))
                     cursors = self._selection.cursors.get(place) or source.cursors.get(*place)
                     wait = partial(source.wait, queue, self._allowance)
                     found.append(Window(rank, ready, foreign, cursors, self._allowance, wait))
                     found[-1].extend_to(1)
         return [window for window in found if window.tenants]
 
-    def _place(self, ready: TenantQueues, rank: int) -> tuple[Scope, bytes]:
+    def _place(self, queue: int, rank: int, foreign: set[LaneGroup]) -> tuple[Scope, bytes]:
         """Returns the scope and the worker group of a window's cursors."""
-        worker_group = self._handlers.digest if ready.foreign_groups(self._handlers) else SHARED
-        return (self._source.suspicion, ready.queue, rank), worker_group
+        return (self._source.suspicion, queue, rank), self._handlers.digest if foreign else SHARED
 
     def _is_contended(self, windows: list[Window], supply: int) -> bool:
         """Whether the slots have to be divided. If they suffice, the pool's ledger may be closed."""
@@ -117,7 +117,7 @@ class Selector:
                 for queue, lanes in zip(window.tenants, window.lanes, strict=True)
                 for lane, entries in sorted(lanes.items(), key=itemgetter(1))
             ]
-            self._selection.add(ready.queue, window.rank, np.frombuffer(b"".join(popped), ENTRY))
+            self._selection.add(ready.queue, window.rank, b"".join(popped))
 
     def _pass(self, windows: list[Window], supply: Ints, slots: Division | None) -> list[tuple[Division, Ints]]:
         """Takes up to `_left` executions. Returns the divisions that it has made, with each lane's final count."""
@@ -152,7 +152,7 @@ class Selector:
             if count or allowance.limited or allowance.has_default:
                 window.extend_for(count, slots=count * max(0, self._left - self._prefetch) // self._left)
             if count and (moved := window.cursors()):
-                cursors[self._place(window.ready, window.rank)] = moved
+                cursors[self._place(window.ready.queue, window.rank, window.foreign)] = moved
             if count and allowance.weights and not window.is_complete:
                 window.include(allowance.heaviest_tenants())
         return cursors
@@ -203,7 +203,7 @@ class Selector:
         """Adds entries to the selection, and subtracts them from their limits. `owners` has the lane of each."""
         for start, stop in arrays.runs(found.window_at[owners]):
             window = found.windows[found.window_at[owners[start]]]
-            self._selection.add(window.ready.queue, window.rank, entries[start:stop])
+            self._selection.add(window.ready.queue, window.rank, entries[start:stop].tobytes())
         if exhausted := limits.spend(np.bincount(owners, minlength=len(found.lane_ids))):
             # Throttling at once spares a later lease a whole cycle of exhausted tenants.
             for window in found.windows:
@@ -225,7 +225,7 @@ class Selector:
             waiters, division, counts = winners.divide(self._accounts, self._can_run)
             served.append((division, counts))
             for queue, rank, own in key_queues.entries_by_priority(waiters):
-                self._selection.add(queue, rank, own)
+                self._selection.add(queue, rank, own.tobytes())
             source.key_queues.remove(key_queues.as_ready(waiters))
             # The lanes that have won these slots pay for them.
             is_kept[positions] |= winners.replaced_by(waiters)

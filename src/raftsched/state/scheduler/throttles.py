@@ -12,7 +12,8 @@ class Throttles:
 
     Lanes that wait for a concurrency key are indexed by `ByKey` (tenant_queues.py) instead.
 
-    Invariant: `_waiters` and `_until_ms` have the same pairs of slot and queue.
+    Invariant: `_waiters` and `_until_ms` have the same pairs of slot and queue. No other field has a queue that
+    `_until_ms` lacks.
     """
 
     def __init__(self) -> None:
@@ -52,14 +53,16 @@ class Throttles:
         return None
 
     def ease_refilled(self, queue: int, now_ms: int) -> None:
-        while (refill_ms := self.refill_ms(queue)) is not None and refill_ms <= now_ms:
+        while queue in self._refills and (refill_ms := self.refill_ms(queue)) is not None and refill_ms <= now_ms:
             self.ease([self._refills[queue][0][1]])
 
     def forget(self, queue: int) -> None:
         """Drops everything about a queue that has become empty."""
+        if queue not in self._until_ms:
+            return
         self.queues.discard(queue)
         self._refills.pop(queue, None)
-        for slot in self._until_ms.pop(queue, ()):
+        for slot in self._until_ms.pop(queue):
             del self._waiters[slot][queue]
             if not self._waiters[slot]:
                 del self._waiters[slot]

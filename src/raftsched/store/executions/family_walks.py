@@ -64,7 +64,7 @@ def take(writer: Writer, queued: bytes) -> tuple[Walk, Position]:
 
 
 def any_exists(writer: Writer) -> bool:
-    return any(scan(writer, WALK))
+    return writer.has_rows(writer.tables.families) and any(scan(writer, WALK))
 
 
 def exists(writer: Writer, action: Action, subject: int) -> bool:

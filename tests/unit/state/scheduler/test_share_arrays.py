@@ -1,13 +1,14 @@
 """The array code of fair shares agrees with a model that handles one execution at a time."""
 
 import random
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 import numpy as np
 import pytest
 
 from raftsched.state.scheduler.shares import ledgers, rule
 from raftsched.state.scheduler.shares.by_account import ByAccount
+from raftsched.state.scheduler.shares.hash_table import HashTable
 from raftsched.state.scheduler.shares.rule import WHOLE, Members
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
@@ -68,3 +69,19 @@ def test_an_execution_counts_once_in_each_account_of_its_path(count: int) -> Non
     assert [*found] == [(key, sum(own), max(own)) for key, own in sorted(by_key.items())]
     positions, examples = grouped.lanes()
     assert [*grouped.keys[positions]] == [*paths[ledgers.LANE, examples]] == sorted({*paths[ledgers.LANE]})
+
+
+def test_a_hash_table_keeps_its_rows_in_order_of_insertion_although_keys_collide() -> None:
+    rng, table, model = random.Random(1), HashTable(1), Counter[int]()
+    universe = [high << 32 | low for high in (-1, 0, 1) for low in range(100)]
+    for _ in range(300):
+        model.update(keys := rng.sample(universe, rng.randrange(20)))
+        positions = table.include(arrays.ints(keys))
+        table.rows[positions] += 1
+        count = min(len(model), rng.choice([0, 1, 20]))
+        if gone := rng.choice([rng.sample([*model], count), [*model][len(model) - count :]]):
+            table.remove(table.find(arrays.ints(gone)))
+        for key in gone:
+            del model[key]
+        assert table.keys[1:].tolist() == [*model]
+        assert table.get(arrays.ints(universe))[:, 0].tolist() == [model[key] for key in universe]
