@@ -6,6 +6,7 @@ A lease does not remove an execution's record from its block. The record merely 
 while its execution is PENDING and has no later record.
 """
 
+import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
@@ -30,6 +31,7 @@ MOST_REWRITTEN = 32
 # A ready block's *handle* is the low 32 bits of its number. In memory, each ready execution has the handle of its
 # block.
 _HANDLE_MASK = (1 << 32) - 1
+_HANDLE_IN_KEY = struct.Struct(">4xI")
 # A ready block takes 400 bytes of memory, so executions that become ready one by one are added to an existing block of
 # their queue, up to _JOINED_RECORDS records. Only the newest _RECENT_BLOCKS blocks are searched for such a block.
 _JOINED_RECORDS, _RECENT_BLOCKS = 60, 16
@@ -96,21 +98,27 @@ class ReadyBlocks:
         """Adds records to a small block of the same queue and second, and returns its handle; None if there is none."""
         if len(records) >= _JOINED_RECORDS or not self._blocks:
             return None
-        execution_keys = arrays.as_keys(records["execution"])
-        for key, value in islice(self._writer.cursor(self._table).iterprev(), _RECENT_BLOCKS):
-            block = self._blocks[handle := keys.unpack_id(key) & _HANDLE_MASK]
+        cursor = self._writer.cursor(self._table)
+        recent = b"".join(islice(cursor.iterprev(values=False), _RECENT_BLOCKS))
+        if queue not in [self._blocks[handle].queue for (handle,) in _HANDLE_IN_KEY.iter_unpack(recent)]:
+            return None
+        cursor.last()
+        later: list[bytes] = []
+        for (handle,), (key, value) in zip(_HANDLE_IN_KEY.iter_unpack(recent), cursor.iterprev(), strict=False):
+            block = self._blocks[handle]
             size = (len(value) - BLOCK_HEAD.size) // READY.itemsize
             if block.second_ms != ready_ms // 1_000 * 1_000 or size > _JOINED_RECORDS:
                 break
             if (block.queue, block.head.suspicion) == (queue, suspicion) and size + len(records) <= _JOINED_RECORDS:
+                # Of an execution's records, only the last counts as live. So the new record must not go before a ready
+                # block that may have an old record of the same execution.
+                if later and _may_list(later, records["execution"].tolist()):
+                    break
                 self._writer.put(self._table, key, value + records.tobytes())
                 block.live += len(records)
                 self._queues.add_ready(queue, block.head.ready_ms, len(records))
-                return handle
-            # Of an execution's records, only the last counts as live. If this ready block may have an old record of one
-            # of the executions, the new record must therefore not go into an earlier block.
-            if any(map(value.__contains__, execution_keys)):
-                break
+                return int(handle)
+            later.append(value)
         return None
 
     def _register(self, head: ReadyBlockHead, queue: int, live: int) -> int:
@@ -159,3 +167,12 @@ class ReadyBlocks:
     def _write(self, head: ReadyBlockHead, records: Records) -> None:
         value = BLOCK_HEAD.pack(head.ready_ms, head.rewrite_at, head.suspicion) + records.tobytes()
         self._writer.put(self._table, keys.pack_id(head.number), value)
+
+
+def _may_list(values: list[bytes], ids: list[int]) -> bool:
+    """Whether a stored ready block contains the bytes of one of these ids. Released levels count any offset."""
+    joined = b"".join(values)
+    at_each_offset = arrays.ints(np.ndarray(len(joined) - keys.ID_BYTES + 1, arrays.STORED_INT, joined, strides=(1,)))
+    near = at_each_offset[(at_each_offset >= min(ids)) & (at_each_offset <= max(ids))]
+    # A match across the boundary of two blocks does not count.
+    return any(keys.pack_id(one) in value for one in set(ids).intersection(near.tolist()) for value in values)
