@@ -126,6 +126,11 @@ class Pages:
             for start in range(first * self.page_bytes, end, ADVICE_BYTES):
                 system.prefetch(self._descriptor, start, min(ADVICE_BYTES, end - start))
 
+    def joined(self, numbers: Sequence[int], *, padding: int) -> bytes:
+        """Returns these pages one after another, followed by `padding` zero bytes."""
+        size = self.page_bytes
+        return b"".join([*[self._read(number * size, size) for number in numbers], bytes(padding)])
+
     def tree_page(self, number: int, kind: int) -> tuple[bytes, memoryview]:
         """Returns a page that must be of this kind, and the offsets of its rows."""
         page = self._page(number)

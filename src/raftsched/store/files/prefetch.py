@@ -32,7 +32,10 @@ LEAVES_AHEAD = 32
 # Ascending keys in their stored form: big-endian numbers, or byte strings.
 _Keys = NDArray[Any]
 # A leaf's row for an id whose value lies on overflow pages; see pages.py.
-_LEAF_ROW = np.dtype([("size", "=u4"), ("flags", "=u2"), ("key_bytes", "=u2"), ("key", ">i8"), ("page", "=u8")])
+_LEAF_ROW = np.dtype([("size", "=u4"), ("flags", "=u2"), ("key_bytes", "=u2"), ("key", ">i8"), ("page", "=i8")])
+_PAGE_HEAD = np.dtype([("number", "=i8"), ("pad", "=u2"), ("kind", "=u2"), ("list_end", "=u2"), ("rows_start", "=u2")])
+# The leaves of this many keys are searched together. That bounds the memory, and lets the disk start early.
+_KEYS_AT_ONCE = 512
 
 
 class Prefetcher:
@@ -115,9 +118,9 @@ class Prefetcher:
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
             leaves = _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
-            if large_values:
-                for start, stop in arrays.runs(leaves):
-                    pages.advise(_first_pages(pages, leaves.item(start), wanted[start:stop]))
+            for start in range(0, len(wanted), _KEYS_AT_ONCE) if large_values else ():
+                part = slice(start, start + _KEYS_AT_ONCE)
+                pages.advise(_first_pages(pages, leaves[part], wanted[part]).tolist())
 
 
 def _as_keys(ids: Ints) -> _Keys:
@@ -149,25 +152,41 @@ def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> In
     return numbers
 
 
-def _first_pages(pages: Pages, leaf: int, wanted: _Keys) -> list[int]:
-    """Returns the first overflow pages of these keys' values, and of the rows after them, on which a delete ends."""
-    found = _rows(pages, leaf, LEAF, _LEAF_ROW)
-    is_wanted = wanted.take(wanted.searchsorted(found["key"]), mode="clip") == found["key"]
-    is_wanted[1:] |= is_wanted[:-1].copy()
-    return sorted(found["page"][is_wanted & (found["flags"] == VALUE_ON_OWN_PAGES)].tolist())
+def _first_pages(pages: Pages, leaves: Ints, wanted: _Keys) -> Ints:
+    """Returns the first overflow pages of these keys' values, and of the rows after them, on which a delete ends.
+
+    `leaves` has each key's leaf. A fair lease takes only a few keys from each leaf, so one binary search covers all.
+    """
+    numbers = arrays.distinct(leaves)
+    data = pages.joined(numbers.tolist(), padding=_LEAF_ROW.itemsize)
+    starts, ids = numbers.searchsorted(leaves) * pages.page_bytes, arrays.ints(wanted)
+    heads = _at(data, starts, _PAGE_HEAD)
+    if np.count_nonzero((heads["number"] != leaves) | (heads["kind"] != LEAF)):
+        raise LookupError("a page does not belong to its tree")
+    offsets = np.frombuffer(data, np.uint16)
+    # Positions in `offsets`: of each leaf's last row, and of its last row so far whose key is below the wanted one.
+    last = (starts + heads["list_end"]) // offsets.itemsize - 1
+    below = (starts + _PAGE_HEAD.itemsize) // offsets.itemsize - 1
+    for bit in reversed(range(int((last - below).max()).bit_length())):
+        tried = np.minimum(below + (1 << bit), last)
+        below = np.where(_at(data, starts + offsets[tried], _LEAF_ROW)["key"] < ids, tried, below)
+    own, following = (_at(data, starts + offsets[np.minimum(below + step, last)], _LEAF_ROW) for step in (1, 2))
+    exists = own["key"] == ids
+    found = [rows["page"][exists & (rows["flags"] == VALUE_ON_OWN_PAGES)] for rows in (own, following)]
+    return arrays.distinct(np.concatenate(found))
 
 
 def _branch(pages: Pages, number: int, key: np.dtype[Any]) -> tuple[Ints, _Keys]:
     """Returns the children of a branch page, and the lowest key of each child but the first."""
-    found = _rows(pages, number, BRANCH, _branch_row(key))
+    (page, offsets), row = pages.tree_page(number, BRANCH), _branch_row(key)
+    found = _at(page + bytes(row.itemsize), np.frombuffer(offsets, np.uint16), row)
     return arrays.ints(found["high_bits"]) << 32 | arrays.ints(found["low_bits"]), found["key"][1:]
 
 
-def _rows(pages: Pages, number: int, kind: int, row: np.dtype[Any]) -> Records:
-    page, offsets = pages.tree_page(number, kind)
-    # A row may begin at any offset, and may be shorter than `row`, so the page is padded.
-    at_each_offset: Records = np.ndarray(len(page), f"V{row.itemsize}", page + bytes(row.itemsize), strides=(1,))
-    return at_each_offset[np.frombuffer(offsets, np.uint16)].view(row)
+def _at(data: bytes, offsets: NDArray[Any], row: np.dtype[Any]) -> Records:
+    """Returns the rows that begin at these offsets. A stored row may be shorter than `row`, so pad the data."""
+    at_each_offset: Records = np.ndarray(len(data) - row.itemsize + 1, f"V{row.itemsize}", data, strides=(1,))
+    return at_each_offset[offsets].view(row)
 
 
 @cache
