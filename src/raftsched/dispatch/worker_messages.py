@@ -43,12 +43,16 @@ MAX_FAILED_BLOCKS = 50
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 # A stream starts its list of job settings afresh when it has more than this many, which bounds the memory at both ends.
 MAX_KNOWN_SETTINGS = 1_000
+# The tag and the length of a short payload.
+_PAYLOAD_HEADER_BYTES = 2
 _NO_TIME = f"must be 0–{MAX_MS - 1:,} ms since 1970"
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
-def lease_message(leased: Leased, known_settings: dict[bytes, int] | None = None) -> worker_pb2.ServerMessage:
-    """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto.
+def lease_message(
+    leased: Leased, known_settings: dict[bytes, int] | None = None
+) -> tuple[worker_pb2.ServerMessage, int]:
+    """Returns the message for a lease, and its approximate size. Columns of default values stay empty (worker.proto).
 
     `known_settings` has the index of each JobKind that the worker knows, and is updated. It is None for a worker
     without exchanges, which gets a JobKind for each distinct tenant and settings in every batch.
@@ -60,7 +64,6 @@ def lease_message(leased: Leased, known_settings: dict[bytes, int] | None = None
     batch.execution_ids.extend(leased.executions)
     batch.job_ids.extend(leased.jobs)
     batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
-    batch.payloads.extend(leased.payloads)
     batch.traces.extend(leased.traces)
     settings = leased.settings
     if known_settings is None:
@@ -91,7 +94,10 @@ def lease_message(leased: Leased, known_settings: dict[bytes, int] | None = None
         batch.progress[execution].CopyFrom(
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
         )
-    return message
+    # ByteSize serializes the message, so the payloads are added after it.
+    size_bytes = batch.ByteSize() + sum(map(len, leased.payloads)) + _PAYLOAD_HEADER_BYTES * len(leased.payloads)
+    batch.payloads.extend(leased.payloads)
+    return message, size_bytes
 
 
 @lru_cache(maxsize=1 << 14)
@@ -112,7 +118,7 @@ def ack_commands(ack: worker_pb2.Ack, max_bytes: int = RESULT_MAX_BYTES) -> list
     for number, completed in enumerate(ack.leases):
         ids, started_ms, ended_ms, results, encodings = _checked_columns(completed, number)
         items = _check_items(items + len(ids), "ack.leases")
-        size_bytes = len(b"".join(results))
+        size_bytes = sum(map(len, results))
         if size_bytes > max_bytes and max(map(len, results)) > max_bytes:
             fitting = _without_too_large(completed, too_large, max_bytes)
             ids, started_ms, ended_ms, results, encodings = _checked_columns(fitting, number)
@@ -372,7 +378,7 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
     renew = command_pb2.Renew(grant_timeout_ms=grant_timeout_ms)
     renew.sessions.add(
         session=session,
-        held_tokens=pack_ids(heartbeat.held_tokens),
+        held_tokens=pack_ids(heartbeat.held_tokens[:]),
         sequence=heartbeat.sequence,
         draining=heartbeat.draining,
     )

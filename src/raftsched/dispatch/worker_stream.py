@@ -222,7 +222,8 @@ class WorkerStream:
         envelope.exchange.interval_ms = self._core.rounds.load.interval_ms
         parts = envelope.exchange.messages
         while message is not None:
-            parts.append(message)
+            # `append` would serialize and parse the message.
+            parts.add().CopyFrom(message)
             if self.send_queue.empty() or message.HasField("lease_batch") or len(parts) == MAX_EXCHANGE_MESSAGES:
                 return envelope
             message = self.send_queue.get_nowait()
@@ -433,6 +434,8 @@ class WorkerStream:
             raise ProtocolViolation("the message is empty or of a kind this node does not know", field="message")
 
     def _ack(self, ack: worker_pb2.Ack, *, is_uploaded: bool = False) -> None:
+        if (newest := max([one.token for one in ack.leases[:]], default=0)) in reversed(self._tokens):
+            self._pace.reported_token = newest
         notes = self._reports.note_commands(ack.notes, "ack.notes")
         # The lease may come from a node that has applied the rise of the level, while this one has not.
         max_bytes = RESULT_MAX_BYTES if is_uploaded or self._reports.allows_large_results else SMALL_RESULT_MAX_BYTES
@@ -664,11 +667,11 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased, *, is_pooled: bool = False) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
-        message = lease_message(leased, self._known_settings)
+        message, size_bytes = lease_message(leased, self._known_settings)
         batch = message.lease_batch
         batch.allows_large_results = self._reports.allows_large_results
         batch.is_pooled = is_pooled
-        size_bytes, now_s = batch.ByteSize(), self._now_s()
+        now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.
         # Other workers may report through any node.
         probes = not self.uses_exchanges and now_s - self._heard_s >= _QUIET_S

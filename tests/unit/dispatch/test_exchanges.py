@@ -54,7 +54,7 @@ def test_each_execution_arrives_with_its_kind_and_tenant(
         jobs = [(f"h{rng.randrange(12)}", rng.choice(["", "", "acme", "ü"])) for _ in range(rng.randint(1, 4))]
         kinds, ones = [JobKind(handler=handler).SerializeToString() for handler, _ in jobs], [1] * len(jobs)
         leased = Leased(7, 9, ones, ones, ones, ones, ones, settings=kinds, tenants=[tenant for _, tenant in jobs])
-        batch = worker_messages.lease_message(leased, known).lease_batch
+        batch = worker_messages.lease_message(leased, known)[0].lease_batch
         assert most_known or not (batch.known_kinds or batch.tenants)
         table, sent = [*table[: batch.known_kinds], *batch.kinds], sent + len(batch.kinds)
         found = [table[index] for index in batch.kind_indexes or [0] * len(jobs)]

@@ -1,5 +1,6 @@
 """Leases reach a worker before the grant timeout, however low its bandwidth is."""
 
+import random
 from collections import deque
 
 import pytest
@@ -67,3 +68,47 @@ def test_the_last_eighth_of_the_allowance_waits_for_a_receipt() -> None:
     assert pace.free_bytes == 0
     pace.received(1, 0.01)
     assert pace.free_bytes > SMALLEST_ALLOWANCE_BYTES
+
+
+def test_a_steady_stream_needs_one_receipt_for_each_heartbeat_interval() -> None:
+    pace, asked_s = LeasePace(INTERVAL_S), []
+    for token in range(1, 41):
+        assert pace.free_bytes >= 30_000
+        if pace.sent(token, 15, 30_000, now_s := token / 4):
+            asked_s.append(now_s)
+            pace.received(token, now_s + 0.1)
+        pace.reported_token = token
+    assert asked_s == [0.25, 2.75, 5.25, 7.75]
+
+
+def test_batches_that_arrived_long_ago_do_not_raise_the_allowance() -> None:
+    pace, bytes_per_s = LeasePace(INTERVAL_S), 200_000
+    for token in range(1, 200):
+        if pace.sent(token, 1, 20_000, now_s := token / 4):
+            pace.received(token, now_s + 20_000 / bytes_per_s)
+        assert pace.free_bytes < bytes_per_s * INTERVAL_S / 3
+
+
+def test_a_stream_whose_allowance_is_used_up_has_a_receipt_coming() -> None:
+    chance, pace, now_s = random.Random(0), LeasePace(INTERVAL_S), 0.0
+    awaited: deque[int] = deque()
+    for token in range(1, 20_000):
+        now_s += chance.choice((0.001, 0.01, 0.1, 0.5))
+        while not pace.free_bytes or (awaited and chance.random() < 0.6):
+            pace.received(awaited.popleft(), now_s)
+        if pace.sent(token, 1, chance.randint(1, chance.choice((100, 16_000, 50_000))), now_s):
+            awaited.append(token)
+        if chance.random() < 0.3:
+            pace.reported_token = token
+
+
+@pytest.mark.parametrize(("token", "reported"), [(9, 9), (10, 0)])
+async def test_an_ack_confirms_only_a_batch_of_its_own_stream(token: int, reported: int) -> None:
+    setup = Setup()
+    await setup.stream.hello(hello())
+    await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))
+    setup.core.plan()
+    setup.core.loop_submitted.resolve(Leased(7, 9, [1], [1], [0], [1], [1]))
+    completed = worker_pb2.Completed(token=token, execution_ids=[1], started_ms=[1], ended_ms=[2])
+    await setup.stream.handle(worker_pb2.WorkerMessage(ack=worker_pb2.Ack(sequence=1, leases=[completed])))
+    assert setup.stream._pace.reported_token == reported

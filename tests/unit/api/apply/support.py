@@ -71,7 +71,7 @@ def received(api: Api, *, fails: bool = False) -> tuple[bytes, str]:
     """Runs the one execution that is ready."""
     leased = api.core.lease(api.core.open_session())
     (api.core.fail if fails else api.core.succeed)(leased)
-    (payload,), (kind,) = leased.payloads, lease_message(leased).lease_batch.kinds
+    (payload,), (kind,) = leased.payloads, lease_message(leased)[0].lease_batch.kinds
     return payload, kind.content_type
 
 

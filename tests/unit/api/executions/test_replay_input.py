@@ -17,7 +17,7 @@ async def fail_and_replay(harness: Harness) -> tuple[bytes, str]:
     session = harness.core.open_session()
     replay = harness.core.lease(session)
     harness.core.close_session(session)
-    return replay.payloads[0], lease_message(replay).lease_batch.kinds[0].content_type
+    return replay.payloads[0], lease_message(replay)[0].lease_batch.kinds[0].content_type
 
 
 async def start(harness: Harness, cause: str, **trigger: Any) -> int:

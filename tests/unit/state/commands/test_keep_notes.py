@@ -34,7 +34,7 @@ def test_the_next_lease_carries_the_last_progress(node: Node) -> None:
     note(node, first.token, b"4", sequence=1)
     note(node, first.token, b"3", sequence=2)
     node.do(CloseSession(session=session))
-    batch = lease_message(node.lease(node.open_session())).lease_batch
+    batch = lease_message(node.lease(node.open_session()))[0].lease_batch
     assert dict(batch.progress) == {1: ProgressReport(value=b"5", total=9, message="é")}
 
 

@@ -177,7 +177,7 @@ def test_a_lease_can_be_sent_after_its_profile_is_gone(node: Node) -> None:
     )
     assert not interned(node)
     assert isinstance(leased, Leased)
-    assert lease_message(leased).lease_batch.kinds[0].handler == "brief"
+    assert lease_message(leased)[0].lease_batch.kinds[0].handler == "brief"
 
 
 # Each of these functions prepares a store, and returns the commands to apply in the middle of a sweep.
