@@ -155,6 +155,7 @@ OUTLIER_EJECTION = 6  # A worker that fails what others succeed at gets only pro
 MERGED_COMMANDS = 6  # The like commands of one entry are applied as one.
 CIRCUITS = 6  # Failing handlers are paced, and a limit can have a circuit breaker.
 FIRING_CREATES = 6  # A create fires its due one-offs itself, without storing them in the due index.
+BUFFERED_BOOKKEEPING = 6  # The change feed's size and the outcomes of queues are written once for each commit.
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
 FAIR_SHARES = 6  # Leases divide slot time instead of starts, and the executions of a concurrency key start in order.
 

@@ -33,12 +33,13 @@ class Series:
 
     def observe_sorted_ms(self, values_ms: Sequence[int]) -> None:
         """Observes ascending durations, in a series of seconds."""
-        start = 0
+        start, count = 0, len(values_ms)
         for bucket, bound_s in enumerate(self.bounds):
-            stop = bisect_right(values_ms, bound_s * 1000, start)
-            self.buckets[bucket] += stop - start
-            start = stop
-        self.buckets[-1] += len(values_ms) - start
+            if start < count and values_ms[start] <= bound_s * 1000:
+                stop = bisect_right(values_ms, bound_s * 1000, start)
+                self.buckets[bucket] += stop - start
+                start = stop
+        self.buckets[-1] += count - start
         self.sum += sum(values_ms) / 1000
 
 
@@ -62,8 +63,9 @@ class Meter:
             self._series, self._pruned_ms = self.read(now_ms), now_ms
         if labels not in self._series and len(self._series) >= self._most:
             labels = (OTHER,) * self._names + labels[self._names :]
-        if (series := self._series.get(labels)) is None:
-            series = self._series[labels] = Series(self._bounds, now_ms)
+        if labels not in self._series:
+            self._series[labels] = Series(self._bounds, now_ms)
+        series = self._series[labels]
         series.last_ms = now_ms
         return series
 

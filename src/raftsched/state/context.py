@@ -145,9 +145,9 @@ class ApplyContext:
         # The old `executions` may have buffered changes to the execution index. If those were written later, they
         # would overwrite what the new `executions` has changed in the meantime.
         self.writer.view().catch_up()
-        changes = self.feed.changes
+        feed = self.feed
         self._use_level(level)
-        self.feed.changes = changes
+        self.feed.changes, self.feed.batched_executions = feed.changes, feed.batched_executions
 
     def _use_level(self, level: int) -> None:
         # Code whose behaviour differs between levels checks this field; see model/levels.py.
@@ -161,6 +161,7 @@ class ApplyContext:
         self.job_writer = chosen.job_writer
         self.schedules = chosen.schedules(self.catalog, self.ticks)
         self.expiry = chosen.expiry(self.writer)
+        self.history = chosen.history(self.writer)
         self.graph = chosen.graph(self.writer)
         self.may_forward_outcomes = chosen.may_forward_outcomes
         # An entry that raises the level is still hashed with the old function.
@@ -169,7 +170,8 @@ class ApplyContext:
 
     def trim(self) -> None:
         """Drops the in-memory structures that are no longer needed. Call it only between entries."""
-        self.ready = unless_migrated(self.ready)
+        if self._uses_round_robin:
+            self.ready = unless_migrated(self.ready)
         self.suspects.trim()
         self.executions.fit_cache(self.queues.total_ready + self.state.leased, self.state.executions)
 
@@ -299,9 +301,10 @@ def check_column(column: bytes, field: str, *, count: int | None = None) -> None
 
 def check_time_column(column: bytes, field: str, count: int) -> None:
     """Raises InvalidField unless the column holds `count` valid timestamps of 8 bytes each."""
-    check_column(column, field, count=count)
+    if len(column) != count * keys.ID_BYTES:
+        check_column(column, field, count=count)
     # A valid timestamp is below 2**48, so its two leading bytes are zero.
-    if column[:: keys.ID_BYTES].count(0) + column[1 :: keys.ID_BYTES].count(0) != 2 * count:
+    if not column[:: keys.ID_BYTES] == column[1 :: keys.ID_BYTES] == bytes(count):
         raise InvalidField(f"must contain only times of 0–{keys.MAX_MS - 1:,} ms since 1970", field=field)
 
 

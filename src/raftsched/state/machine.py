@@ -161,8 +161,10 @@ class Machine:
         self.rewind = context.rewind
         ready = context.ready.by_queue
         context.trim()
-        with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
-        self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
+        if suspects := context.suspects.by_queue():
+            self.ready_by_queue = ChainMap({one: count + ready.get(one, 0) for one, count in suspects.items()}, ready)
+        else:
+            self.ready_by_queue = ready
         self.shard_owners = context.shard_owners
         self.queues, self.total_ready = context.queues, context.queues.total_ready
         self.alerts, self.catalog = context.alerts, context.catalog
@@ -196,7 +198,7 @@ class Machine:
         may_merge = count > 1 and context.level >= levels.MERGED_COMMANDS
         planned = merging.plan(context, commands, self._commands[context.level].decode) if may_merge else commands
         self._apply_in_turn(planned, index << TOKEN_POSITION_BITS, effects)
-        if families.has_work(context.writer):
+        if context.writer.has_rows(context.tables.families) and families.has_work(context.writer):
             self._run(family_work.advance, "the table of families")
         if not context.graph.is_empty:
             self._run(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
@@ -205,7 +207,7 @@ class Machine:
         if context.feed.changes:
             stored_counts.apply_changes(context)
             raise_and_resolve(context)
-            self.dirty_executions += context.feed.batched_executions()
+            self.dirty_executions += context.feed.batched_executions
             if watcher := self.change_watcher:
                 watcher(index, context.feed.changes)
             context.feed.append(index, context.now_ms)

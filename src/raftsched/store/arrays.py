@@ -8,7 +8,8 @@ Replicas must agree to the byte on every platform and NumPy version. Array code 
   so an array is converted to its stored dtype right before `tobytes`.
 * A sort whose keys may be equal is stable.
 
-The hot path tests masks with `np.count_nonzero`, because `any` and `all` take five times as long for a short array.
+The hot path tests a mask with `True in mask.tobytes()` or `False in mask.tobytes()`. For a short array,
+`np.count_nonzero` takes several times as long, and `any` and `all` longer still.
 """
 
 from collections import Counter
@@ -72,19 +73,18 @@ def stable_order(values: Ints) -> Ints:
 
     NumPy sorts values several times as fast as positions. So each value carries its position, if it has bits to spare.
     """
-    bits = len(values).bit_length()
-    if len(values) <= FEW_RECORDS or int(np.bitwise_or.reduce(values)) >> (63 - bits):
+    if values.size <= FEW_RECORDS or int(np.bitwise_or.reduce(values)) >> (63 - (bits := values.size.bit_length())):
         return values.argsort(kind="stable")
-    combined = values << bits | id_range(0, len(values))
+    combined = values << bits | id_range(0, values.size)
     combined.sort()
     return combined & (1 << bits) - 1
 
 
 def run_starts(values: Ints) -> Ints:
     """Returns the position at which each run of equal values starts."""
-    if len(values) <= 1:
-        return np.zeros(len(values), np.int64)
-    is_start = np.empty(len(values), np.bool_)
+    if values.size <= 1:
+        return np.zeros(values.size, np.int64)
+    is_start = np.empty(values.size, np.bool_)
     is_start[0] = True
     np.not_equal(values[1:], values[:-1], out=is_start[1:])
     return is_start.nonzero()[0]
@@ -92,7 +92,8 @@ def run_starts(values: Ints) -> Ints:
 
 def distinct(values: Ints) -> Ints:
     """Returns the distinct values in ascending order."""
-    ordered = np.sort(values)
+    ordered = values.copy()
+    ordered.sort()
     return ordered[run_starts(ordered)]
 
 
@@ -111,7 +112,7 @@ def last_positions(values: Ints) -> Ints:
 
 def runs(values: Ints) -> Iterator[tuple[int, int]]:
     """Yields (start, stop) for each run of equal values."""
-    return pairwise([*run_starts(values).tolist(), len(values)])
+    return pairwise([*run_starts(values).tolist(), values.size])
 
 
 def positions_by_value(values: Ints) -> Iterator[tuple[int, Ints]]:
@@ -131,17 +132,17 @@ def run_lengths(starts: Ints, total: int) -> Ints:
 
 def value_counts(values: Ints) -> tuple[Ints, Ints]:
     """Returns the distinct values in ascending order, and how often each occurs."""
-    if len(values) == 1:
+    if values.size == 1:
         return values, ints([1])
     ordered = np.sort(values)
     starts = run_starts(ordered)
-    return ordered[starts], run_lengths(starts, len(values))
+    return ordered[starts], run_lengths(starts, values.size)
 
 
 def counts_by_value(values: Ints) -> dict[int, int]:
     """Returns how often each value occurs, in ascending order of value."""
-    if len(values) <= _FEW_VALUES:
-        return dict(Counter(sorted(values.tolist()))) if len(values) != 1 else {values.item(): 1}
+    if values.size <= _FEW_VALUES:
+        return dict(Counter(sorted(values.tolist()))) if values.size != 1 else {values.item(): 1}
     found, counts = value_counts(values)
     return dict(zip(found.tolist(), counts.tolist(), strict=True))
 
@@ -157,8 +158,8 @@ class Growing:
         return len(self.values)
 
     def extend(self, more: Ints) -> None:
-        start, stop = len(self.values), len(self.values) + len(more)
-        if stop > len(self._space):
+        start, stop = self.values.size, self.values.size + more.size
+        if stop > self._space.size:
             self._space = np.concatenate((self.values, np.empty(stop, np.int64)))
         self._space[start:stop] = more
         self.values = self._space[:stop]

@@ -218,7 +218,7 @@ class View:
         self.txn = txn
         self.tables = tables
         # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
-        # The execution index is written by such a callback, so its readers call this first.
+        # Such callbacks write the execution index and the history of queues, so their readers call this first.
         self.catch_up = catch_up
         # The bytes that the `get` methods have read from tables with large values. Queries limit their work by it. It
         # depends on the caches in `shared`, so no command may use it.
@@ -331,6 +331,8 @@ class Store:
         # The keys that the write transaction has put or deleted. Open scans rely on it, so a running node writes only
         # through `Writer` or `put`. It is kept even without a scan, since one may begin amid the transaction.
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
+        # The results of `Writer.has_rows`, by table and prefix. They are valid for tables that are not in `written`.
+        self.known_prefixes: defaultdict[Table, dict[bytes, bool]] = defaultdict(dict)
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
@@ -394,13 +396,19 @@ class Store:
             except CORRUPTION_ERRORS as error:
                 raise StoreCorrupt(f"{self.path / 'data.mdb'} is corrupt: {error}") from error
             self._write = None
-            self.written.clear()
+            self._forget_written()
             self.commits.observe(time.monotonic() - began_s)
+
+    def _forget_written(self) -> None:
+        for table in self.written.keys() & self.known_prefixes.keys():
+            del self.known_prefixes[table]
+        self.written.clear()
 
     def abort(self) -> None:
         """Discards the writes since the last commit."""
         self.deferred.clear()
         self.written.clear()
+        self.known_prefixes.clear()
         self.shared.clear()
         if self._write is not None:
             self._write.abort()

@@ -21,7 +21,7 @@ class ScratchStore(Store):
 
     def commit(self) -> None:
         self.write_deferred()
-        self.written.clear()
+        self._forget_written()
 
     @contextmanager
     def read(self, *, allow_placeholder: bool = False) -> Iterator[View]:  # noqa: ARG002 - it always does

@@ -50,6 +50,7 @@ class Writer:
         self.shared = store.shared
         self._tags = store.tags
         self._written = store.written
+        self._known_prefixes = store.known_prefixes
         self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
         self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
@@ -134,8 +135,13 @@ class Writer:
         """Returns the number of rows in a table, in constant time."""
         return self._store.write.stat(table)["entries"]
 
-    def has_rows(self, table: lmdb._Database) -> bool:
-        return self.entries(table) > 0
+    def has_rows(self, table: lmdb._Database, prefix: bytes = b"") -> bool:
+        """Whether any key has this prefix. The result is cached, so the prefix must be a constant."""
+        known = self._known_prefixes[table]
+        if table in self._written or prefix not in known:
+            cursor = self._store.write.cursor(table)
+            known[prefix] = cursor.set_range(prefix) and cursor.key().startswith(prefix)
+        return known[prefix]
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""
@@ -172,7 +178,7 @@ class Writer:
 
     def note(self, table: lmdb._Database, change: bytes) -> None:
         """Adds the description of a change to the digest, in place of the large rows that `put_noted` then writes."""
-        self._count(table, b"~", b"", change)
+        self._hash.update(self._tags[table] + b"~" + change)
 
     def put_noted(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)
@@ -183,14 +189,14 @@ class Writer:
         self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[bytes | memoryview]
     ) -> None:
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
-        self._written[table].extend(keys)
+        self._written[table] += keys
         self.written_rows += len(keys)
 
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Like calling `put` for each row, with the same digest, in a third of the time."""
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
         self._hash.update(b"".join(chain.from_iterable(zip(repeat(self._tags[table]), keys, values))))
-        self._written[table].extend(keys)
+        self._written[table] += keys
         self.written_rows += len(keys)
 
     def put_many(
@@ -200,25 +206,21 @@ class Writer:
 
         `append` is faster, and requires ascending keys above all existing ones. Raises ImpossibleState if they are not.
         """
-        _, added = self._store.write.cursor(table).putmulti(zip(keys, values, strict=True), append=append)
-        if added != len(keys):
-            raise ImpossibleState(f"{len(keys) - added} of {len(keys)} rows could not be put in order")
-        self._count(table, b"+", b"".join(keys), b"".join(values))
-        self._written[table].extend(keys)
-        self.written_rows += len(keys)
+        given, added = self._store.write.cursor(table).putmulti(zip(keys, values, strict=True), append=append)
+        if added != given:
+            raise ImpossibleState(f"{given - added} of {given} rows could not be put in order")
+        self._count(table, b"+", keys, values)
 
     def put_same(self, table: lmdb._Database, keys: Sequence[bytes], value: bytes) -> None:
         """Writes the same value under all keys."""
         self._store.write.cursor(table).putmulti(zip(keys, repeat(value)))
-        self._count(table, b"=", b"".join(keys), value)
-        self._written[table].extend(keys)
-        self.written_rows += len(keys)
+        self._count(table, b"=", keys, (value,))
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
         """Deletes a row, and returns whether it existed."""
         deleted = self._store.write.delete(key, db=table)
         if deleted:
-            self._count(table, b"-", key, b"")
+            self._hash.update(self._tags[table] + b"-" + key)
             self._written[table].append(key)
             self.written_rows += 1
         return deleted
@@ -230,9 +232,7 @@ class Writer:
             if not cursor.set_key(key):
                 raise ImpossibleState("a row to delete is missing")
             cursor.delete()
-        self._count(table, b"-", b"".join(keys), b"")
-        self._written[table].extend(keys)
-        self.written_rows += len(keys)
+        self._count(table, b"-", keys)
 
     def delete_adjacent(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Like `delete_many`, but faster, for ascending keys with no other row between them."""
@@ -245,18 +245,15 @@ class Writer:
         if cursor.key() != keys[-1]:
             raise ImpossibleState("rows to delete are not adjacent")
         delete()
-        self._count(table, b"-", b"".join(keys), b"")
-        self._written[table].extend(keys)
-        self.written_rows += len(keys)
+        self._count(table, b"-", keys)
 
     def _has_large_values(self, table: lmdb._Database) -> bool:
         return table in self._with_large_values and self._store.write.stat(table)["overflow_pages"] > 0
 
-    def _count(self, table: lmdb._Database, kind: bytes, keys: bytes, values: bytes) -> None:
-        update = self._hash.update
-        update(self._tags[table] + kind)
-        update(keys)
-        update(values)
+    def _count(self, table: lmdb._Database, kind: bytes, keys: Sequence[bytes], values: Sequence[bytes] = ()) -> None:
+        self._hash.update(b"".join([self._tags[table], kind, *keys, *values]))
+        self._written[table] += keys
+        self.written_rows += len(keys)
 
 
 def has_at_least(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:

@@ -59,7 +59,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
     if stale:
         holders.on_reports(context, blocks, leased, stale)
-    event_counters.stale(context, stale)
+        event_counters.stale(context, stale)
     return Acknowledged(stale)
 
 
@@ -121,18 +121,22 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
 
 def checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
-    reported = [block.results[:] for block in command.blocks]
-    for number, block in enumerate(command.blocks):
-        field = f"blocks[{number}]"
-        check_column(block.executions, f"{field}.executions")
-        count = len(block.executions) // keys.ID_BYTES
-        check_time_column(block.started_ms, f"{field}.started_ms", count)
-        check_time_column(block.ended_ms, f"{field}.ended_ms", count)
-        if reported[number]:
-            _check_results(reported[number], f"{field}.results", count, limits.result_max_bytes(level))
-        if len(block.result_encodings) not in (0, len(block.results)):
-            raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
-    check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
+    reported, total = [], 0
+    for number, block in enumerate(command.blocks[:]):
+        reported.append(results := block.results[:])
+        try:
+            check_column(executions := block.executions, "executions")
+            total += (count := len(executions) // keys.ID_BYTES)
+            check_time_column(block.started_ms, "started_ms", count)
+            check_time_column(block.ended_ms, "ended_ms", count)
+            if results:
+                _check_results(results, "results", count, limits.result_max_bytes(level))
+            if block.result_encodings and len(block.result_encodings) != len(results):
+                raise InvalidField("must be empty, or have one byte for each result", field="result_encodings")
+        except InvalidField as error:
+            error.field = f"blocks[{number}].{error.field}"
+            raise
+    check_total(total)
     return reported
 
 

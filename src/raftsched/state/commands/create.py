@@ -33,7 +33,6 @@ from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import with_prefix
 
 
 class CheckedJobs(NamedTuple):
@@ -103,7 +102,7 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
     command, jobs, profiles, names, plan, decision = checked
     interned = [] if decision else intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
-    if any(pending is not None and not pending.schedule.every_ms for pending in schedules):
+    if schedules and any(pending is not None and not pending.schedule.every_ms for pending in schedules):
         _note_needed_ticks(context, jobs, profiles, schedules)
     if decision:
         created = write_sends(context, command, jobs, decision, schedules)
@@ -119,7 +118,7 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
     if names:
         packed_jobs = id_columns.split_ids(id_columns.pack_ids(job_ids))
         context.names.put_many([*names], [packed_jobs[number] for number in names.values()])
-        if any(with_prefix(context.writer, context.tables.declared, declared_keys.RETIRING)):
+        if context.writer.has_rows(context.tables.declared, declared_keys.RETIRING):
             for name, number in names.items():
                 overlap_links.link_by_name(context, *name, packed_jobs[number])
     if decision:

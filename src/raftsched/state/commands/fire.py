@@ -11,8 +11,6 @@ policies need an individual decision go to the reference path, fire_singly.py, a
 from itertools import compress
 from operator import not_
 
-import numpy as np
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.context import ApplyContext
@@ -88,7 +86,7 @@ def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fi
     if (taken := context.due.take_new(context.now_ms, most)) is None:
         limit = min(len(jobs.due_ms) + _OLDER_FIRED_BY_CREATE, most)
         apply_fire(context, command_pb2.Fire(shards=range(keys.SHARDS), limit=limit))
-    elif len(taken[0]):
+    elif taken[0].size:
         _fire_jobs(context, *taken)
 
 
@@ -109,33 +107,34 @@ def _fire_jobs(context: ApplyContext, jobs: Ints, due_ms: Ints) -> int | None:
     with context.prefetcher.batch("job_heads", jobs):
         heads = JobHeads(context.writer, jobs)
     context.prefetcher.for_later("payloads", jobs[heads.records["payload_bytes"] > 0])
-    if np.count_nonzero(heads.records["state"] != rows.JOB_WAITING):
+    if True in (heads.records["state"] != rows.JOB_WAITING).tobytes():
         raise ImpossibleState("a job is in the due index although its state is not WAITING")
     plan = FirePlan(context, heads, due_ms)
     _start_executions(context, heads, plan)
     _advance_jobs(context, heads, plan)
     heads.write()
-    return _fire_singly(context, heads, plan) if np.count_nonzero(plan.fires_singly) else None
+    return _fire_singly(context, heads, plan) if True in plan.fires_singly.tobytes() else None
 
 
 def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:
-    if not len(starting := (~(plan.fires_singly | plan.overlaps)).nonzero()[0]):
+    if not (starting := (~(plan.fires_singly | plan.overlaps)).nonzero()[0]).size:
         return
+    records = heads.records
     batch = ExecutionBatch.new(
         context.state.executions + 1,
         job=heads.ids[starting],
-        previous=heads["last_execution"][starting],
+        previous=records["last_execution"][starting],
         scheduled_for_ms=plan.fire_ms[starting],
         payload_bytes=heads["payload_bytes"][starting],
-        profile=heads["profile"][starting],
+        profile=records["profile"][starting],
         fired_ms=context.now_ms,
     )
-    context.state.executions += len(batch)
+    context.state.executions += starting.size
     context.executions.append(batch)
     if admitted := places.admit(context, batch):
         make_ready(context, admitted)
-    heads.records["last_execution"][starting] = batch.ids
-    if np.count_nonzero(plan.needs_tracking):
+    records["last_execution"][starting] = batch.ids
+    if True in plan.needs_tracking.tobytes():
         _track(context, batch.where(plan.needs_tracking[starting]))
 
 
@@ -153,7 +152,7 @@ def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> Non
     """Marks the one-offs as fired. Recurring jobs wait for their next tick, or for the leader to compute it."""
     states, times_ms = heads.records["state"], heads.records["scheduled_for_ms"]
     states[~(plan.recurs | plan.fires_singly)] = rows.JOB_FIRED
-    if not np.count_nonzero(plan.recurs):
+    if True not in plan.recurs.tobytes():
         return
     ticking, has_next = plan.recurs & ~plan.fires_singly, plan.next_ms != 0
     if len(waiting := (ticking & has_next).nonzero()[0]):

@@ -7,6 +7,8 @@ A job's predecessors are the jobs that it replaced under the same name. They may
 extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing.py.
 """
 
+from operator import attrgetter
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.transitions import ExecutionState
@@ -120,7 +122,7 @@ def pause_on_failures(context: ApplyContext, ended: EndedExecutions, status: Exe
     """
     if status == ExecutionState.CANCELLED:
         return
-    if not any(traits.pause_after_failures for traits in ended.traits):
+    if not any(map(attrgetter("pause_after_failures"), ended.traits)):
         return
     asking = {key for key in ended.profiles if context.catalog.profile(key).pause_after_failures}
     for _, execution_row in ended.items:

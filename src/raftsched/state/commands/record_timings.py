@@ -7,7 +7,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules.metrics import queue_history
 from raftsched.store.queues import history_rows
 
 MAX_QUEUES = 500
@@ -22,7 +21,7 @@ def apply_record_timings(context: ApplyContext, command: command_pb2.RecordTimin
     batch_key = history_rows.batch_key(command.bucket_ms, command.batch)
     is_copy = context.writer.get(context.tables.queue_history, batch_key) is not None
     if not is_copy and command.bucket_ms in history_rows.kept_buckets(context.now_ms):
-        queue_history.put_new(context, batch_key, b"")
+        context.history.put_new(context.now_ms, batch_key, b"")
         for queue, figures in zip(command.queues, command.figures, strict=True):
-            queue_history.add(context, command.bucket_ms, queue, history_rows.Figures.unpack(figures))
+            context.history.add(context.now_ms, command.bucket_ms, queue, history_rows.Figures.unpack(figures))
     return Done()

@@ -8,7 +8,7 @@ import xxhash
 
 from raftsched.model import levels
 from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
-from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
+from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3, FeedOfLevel5
 from raftsched.state.earlier.interning import ScheduleInternerOfLevel3, WholeProfileInterner
 from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.earlier.omissions import DependencyQueueOfLevel2, NoExpiryIndex, has_name
@@ -20,11 +20,13 @@ from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier import whole_jobs
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3, DueIndexOfLevel5
 from raftsched.store.earlier.executions import GroupReader
+from raftsched.store.earlier.history_writer import HistoryWriterOfLevel5
 from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.earlier.whole_blocks import ExecutionsOfLevel4
 from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.names import NameWriter
+from raftsched.store.queues.history_writer import HistoryWriter
 from raftsched.store.records.expiry_writer import ExpiryWriter
 from raftsched.store.writer import Hash, Writer
 
@@ -41,6 +43,7 @@ class Components(NamedTuple):
     new_hash: Callable[[], Hash] = xxhash.xxh3_128
     schedules: type[ScheduleInterner] = ScheduleInterner
     expiry: type[ExpiryWriter] = ExpiryWriter
+    history: type[HistoryWriter] = HistoryWriter
     graph: type[DependencyQueue] = DependencyQueue
     may_forward_outcomes: Callable[[bytes], bool] = retirement_flags.may_forward_outcomes
     counts_reads: bool = True
@@ -55,6 +58,7 @@ _OF_LEVEL_3 = Components(
     new_hash=hashlib.sha256,
     schedules=ScheduleInternerOfLevel3,
     expiry=NoExpiryIndex,
+    history=HistoryWriterOfLevel5,
     may_forward_outcomes=has_name,
     counts_reads=False,
 )
@@ -73,4 +77,7 @@ def components_at(level: int, writer: Writer) -> Components:
     if level < levels.REPACKING:
         executions = ExecutionsOfLevel4
     due = DueIndex if level >= levels.FIRING_CREATES else DueIndexOfLevel5
-    return Components(executions, due=due, counts_reads=level >= levels.READ_BUDGETS)
+    chosen = Components(executions, due=due, counts_reads=level >= levels.READ_BUDGETS)
+    if level < levels.BUFFERED_BOOKKEEPING:
+        return chosen._replace(feed=FeedOfLevel5, history=HistoryWriterOfLevel5)
+    return chosen

@@ -1,4 +1,4 @@
-"""Writes the change feed, the log of events that clients can watch, as cluster levels 1 to 3 do.
+"""Writes the change feed, the log of events that clients can watch, as cluster levels 1 to 5 do.
 
 The feed has one row per log entry. A row consists of *sections*, each with the events of one type. An event's *source*
 is the namespace, queue and handler that it belongs to.
@@ -6,12 +6,21 @@ is the namespace, queue and handler that it belongs to.
 
 from collections.abc import Iterable, Sequence
 
+from raftsched.state.memory import feed
 from raftsched.state.memory.feed import Feed
+from raftsched.state.memory.profiles import Profile
 from raftsched.store.earlier.groups import Group, as_batch, profile_ids
 from raftsched.store.records.feed_rows import Source
 
 
-class FeedOfLevel3(Feed):
+class FeedOfLevel5(Feed):
+    """Stores its head with each row, and drops no more rows than it must."""
+
+    def _after_append(self) -> None:
+        self._shrink_to(feed.KEEP_BYTES)
+
+
+class FeedOfLevel3(FeedOfLevel5):
     """Writes a mixed section for each group that has several sources, and merges the other groups by source."""
 
     has_mixed_sections = True
@@ -54,4 +63,7 @@ class FeedOfLevel1(FeedOfLevel3):
         pass
 
     def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
+        pass
+
+    def jobs_with(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
         pass

@@ -173,11 +173,16 @@ class Catalog(ProfileCache):
     def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
         """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""
         entries, tables = self._writer.entries, self._tables
-        if level_of(self._writer) >= levels.REUSED_IDS:
-            # Each name has two rows.
-            counts = max(entries(tables.profiles), entries(tables.interned) // 2), entries(tables.schedules)
-        else:
-            counts = self._state.profiles, self._state.schedules
+        # Each name has two rows.
+        counts = (
+            max(entries(tables.profiles), entries(tables.interned) // 2),
+            entries(tables.schedules) if schedules else 0,
+        )
+        newest = self._state.profiles, self._state.schedules
+        if max(*counts, *newest) < MOST_INTERNED:
+            return
+        if level_of(self._writer) < levels.REUSED_IDS:
+            counts = newest
         for is_known, field, given, count in (
             (self._interner.has_profile, "profiles", profiles, counts[0]),
             (self._has_schedule, "schedules", schedules, counts[1]),
@@ -309,6 +314,7 @@ class Catalog(ProfileCache):
     def remove_name(self, kind: int, number: int, value: bytes) -> None:
         self._writer.delete(self._tables.interned, *keys.interned_each(kind, [value]))
         self._writer.delete(self._tables.interned, keys.interned_text(kind, number))
+        self._interner.clear_caches()
         self._lane_namespaces.pop((kind, number), None)
         if kind == keys.QUEUE:
             self._writer.delete(self._tables.meta, meta_keys.meta_sole_lane(number))

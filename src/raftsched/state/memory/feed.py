@@ -7,22 +7,26 @@ layout.
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.memory.profiles import Profile
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
 from raftsched.store.records import feed_rows
-from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, Source
+from raftsched.store.records.feed_rows import FeedHead, MixedSection, Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import alert_pb2, event_pb2
 
 # The feed's size limit, beyond which the oldest rows are dropped. An execution takes about 10 bytes if it is part of a
 # large batch, and 300 if it runs alone.
 KEEP_BYTES = 32 << 20
+# A full feed drops this part of its limit at once, which makes room for many entries.
+_DROPPED_PART = 8_192
 # LMDB's overhead for one row, in addition to its value.
 _ROW_OVERHEAD_BYTES = 24
 
@@ -50,11 +54,14 @@ class Change:
         """Splits the change into changes whose `source` is that of all their events."""
         return [self]
 
-    def section(self) -> Section | MixedSection:
+    def pack(self) -> bytes:
+        """Returns the section of the feed's row."""
         if self.packed_jobs or self.alert:
-            return Section(self.type, self.source, b"".join(self.packed_jobs), b"", self.skip_reason, self.alert)
+            jobs = b"".join(self.packed_jobs)
+            return feed_rows.pack_section(self.type, self.source, jobs, b"", self.skip_reason, self.alert)
         batch = self.executions
-        return Section(self.type, self.source, batch.records["job"].tobytes(), feed_rows.pack_ranges(batch.ids))
+        jobs, ranges = batch.records["job"].tobytes(), feed_rows.pack_ranges(batch.ids)
+        return feed_rows.pack_section(self.type, self.source, jobs, ranges)
 
 
 class BatchChange(Change):
@@ -62,11 +69,9 @@ class BatchChange(Change):
 
     def __init__(self, event_type: int, batch: ExecutionBatch, columns: ProfileColumns) -> None:
         self._batch, self._columns = batch, columns
-        # The distinct sources, numbered in order of first appearance.
-        self._sources: dict[Source, int] = {}
-        for traits in columns.counts:
-            self._sources.setdefault(traits.source, len(self._sources))
-        super().__init__(event_type, next(iter(self._sources)))
+        # The distinct sources, in order of first appearance.
+        self._sources = [*dict.fromkeys(map(attrgetter("source"), columns.counts))]
+        super().__init__(event_type, self._sources[0])
 
     @property
     def executions(self) -> ExecutionBatch:
@@ -84,40 +89,42 @@ class BatchChange(Change):
             for _, positions in arrays.positions_by_value(self._source_numbers())
         ]
 
-    def section(self) -> Section | MixedSection:
+    def pack(self) -> bytes:
+        jobs, ids = self._batch.records["job"].tobytes(), self._batch.ids
         if len(self._sources) == 1:
-            return super().section()
-        jobs, ids = self._batch.records["job"].tobytes(), arrays.pack(self._batch.ids)
-        return MixedSection(self.type, list(self._sources), self._source_numbers(), jobs, ids)
+            return feed_rows.pack_section(self.type, self.source, jobs, feed_rows.pack_ranges(ids))
+        return MixedSection(self.type, self._sources, self._source_numbers(), jobs, arrays.pack(ids)).pack()
 
     def _source_numbers(self) -> Ints:
-        return self._columns.each(lambda traits: self._sources[traits.source])
+        numbers = {source: number for number, source in enumerate(self._sources)}
+        return self._columns.each(lambda traits: numbers[traits.source])
 
 
 class Feed:
     """Records the events of the entry that is being applied. Commands call it on the core thread.
 
-    Invariants: `changes` is empty between entries, and `_head` equals the stored FeedHead.
+    Invariants: `changes` is empty between entries, and the stored FeedHead has the current `_kept_after`. It has the
+    current size at each commit.
     """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
-        # The feed's size, and the index after which it is complete.
-        self._head = FeedHead.read(writer)
+        # The index after which the feed is complete, and its size.
+        self._kept_after, self._size_bytes = FeedHead.read(writer)
         # The current entry's changes, in the order in which they were made.
         self.changes: list[Change] = []
+        # The number of executions in its batches.
+        self.batched_executions = 0
 
     def begin(self, kept_after: int) -> None:
         """Starts an empty feed. The changes up to the log index `kept_after` count as already dropped."""
-        self._save(FeedHead(kept_after, 0))
+        self._kept_after, self._size_bytes = kept_after, 0
+        self._save()
 
     def executions(self, event_type: int, batch: ExecutionBatch) -> None:
         self.changes.append(BatchChange(event_type, batch, self._catalog.columns(batch["profile"])))
-
-    def batched_executions(self) -> int:
-        """Counts the executions in the current entry's batches."""
-        return sum(len(change.executions) for change in self.changes if isinstance(change, BatchChange))
+        self.batched_executions += batch.ids.size
 
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
         change = self._change(event_type, self._catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source)
@@ -129,10 +136,13 @@ class Feed:
         self._change(event_type, source, skip_reason).packed_jobs.append(packed_job)
 
     def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
-        groups: defaultdict[Source, list[bytes]] = defaultdict(list)
         profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
-        profiles = self._catalog.columns(profile_ids).settings()
-        for profile, packed_job in zip(profiles, packed_jobs, strict=True):
+        self.jobs_with(event_type, packed_jobs, self._catalog.columns(profile_ids).settings())
+
+    def jobs_with(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
+        """Like `jobs`, given the settings of each job."""
+        groups: defaultdict[Source, list[bytes]] = defaultdict(list)
+        for profile, packed_job in zip(settings, packed_jobs, strict=True):
             groups[profile.source].append(packed_job)
         for source, group in groups.items():
             self._change(event_type, source).packed_jobs += group
@@ -161,31 +171,42 @@ class Feed:
 
     def append(self, index: int, now_ms: int) -> None:
         """Writes the entry's changes as one row, and drops the oldest rows if the feed exceeds its size limit."""
-        table = self._writer.tables.feed
-        row = feed_rows.pack_row(now_ms, [change.section() for change in self.changes])
-        self.changes.clear()
-        self._writer.put(table, keys.pack_id(index), row)
-        head = FeedHead(self._head.kept_after, self._head.size_bytes + len(row) + _ROW_OVERHEAD_BYTES)
-        while head.size_bytes > KEEP_BYTES:
-            head = self._drop_first(head)
-        self._save(head)
+        row = feed_rows.pack_row(now_ms, [change.pack() for change in self.changes])
+        self.changes, self.batched_executions = [], 0
+        self._writer.put(self._writer.tables.feed, keys.pack_id(index), row)
+        self._size_bytes += len(row) + _ROW_OVERHEAD_BYTES
+        self._after_append()
+
+    def _after_append(self) -> None:
+        if self._size_bytes > KEEP_BYTES:
+            self._shrink_to(KEEP_BYTES - KEEP_BYTES // _DROPPED_PART)
+        else:
+            self._writer.defer(self._save_size)
+
+    def _shrink_to(self, size_bytes: int) -> None:
+        while self._size_bytes > size_bytes:
+            self._drop_first()
+        self._save()
 
     def drop_oldest(self, count: int) -> None:
-        head = self._head
         for _ in range(count):
-            head = self._drop_first(head)
-        self._save(head)
+            self._drop_first()
+        self._save()
 
-    def _drop_first(self, head: FeedHead) -> FeedHead:
-        """Deletes the oldest row, and returns the head without it."""
+    def _drop_first(self) -> None:
         table = self._writer.tables.feed
         cursor = self._writer.cursor(table)
         if not cursor.first():
             raise ImpossibleState("the change feed has a size but no rows")
         key, oldest = cursor.item()
         self._writer.delete(table, key)
-        return FeedHead(max(head.kept_after, keys.unpack_id(key)), head.size_bytes - len(oldest) - _ROW_OVERHEAD_BYTES)
+        self._kept_after = max(self._kept_after, keys.unpack_id(key))
+        self._size_bytes -= len(oldest) + _ROW_OVERHEAD_BYTES
 
-    def _save(self, head: FeedHead) -> None:
-        self._head = head
+    def _save_size(self) -> None:
+        with self._writer.uncounted():
+            self._save()
+
+    def _save(self) -> None:
+        head = FeedHead(self._kept_after, self._size_bytes)
         self._writer.put(self._writer.tables.meta, feed_rows.META_FEED, head.pack())

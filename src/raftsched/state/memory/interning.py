@@ -17,6 +17,7 @@ from raftsched.store.writer import Writer
 _COUNTERS = {keys.NAMESPACE: "namespaces", keys.QUEUE: "queues", keys.TENANT: "tenants"}
 # An id that no value gets.
 _UNKNOWN = (1 << 32) - 1
+_CACHED_SETTINGS = 10_000
 
 # Returns the ids of some values of one kind.
 _IdsOf = Callable[[int, Sequence[bytes]], list[int]]
@@ -31,7 +32,7 @@ class Listener(Protocol):
 
 
 class Interner:
-    """Interns for the catalog. It caches nothing. state/earlier/ has a subclass for levels 1 to 3.
+    """Interns for the catalog. state/earlier/ has a subclass for levels 1 to 3.
 
     Invariant: while a sweep is in progress, every id that interning returns is marked, so the sweep keeps it.
     """
@@ -42,6 +43,15 @@ class Interner:
         self._state = state
         self._marks = marks
         self._listener = listener
+        # Caches the ids of interned settings by their serialized form, and their queues by those ids.
+        self._settings_ids: dict[bytes, int] = {}
+        self._queues: dict[int, int] = {}
+        # Whether all profiles are known to have narrow rows. This class writes no others.
+        self._are_narrow = False
+
+    def clear_caches(self) -> None:
+        """Call it when a name or settings are removed."""
+        self._settings_ids, self._queues = {}, {}
 
     def name(self, kind: int, text: str) -> int:
         """Returns the id of a namespace, queue, tenant, handler or concurrency key, and interns it if it is new."""
@@ -57,12 +67,13 @@ class Interner:
         return number
 
     def has_profile(self, serialized: bytes) -> bool:
-        id_keys = keys.content(serialized), *self._narrow_rows([serialized], self._find_all)
+        id_keys = keys.content(serialized), *self._narrow_rows([serialized], self._find_all, {})
         return any(self._writer.get_each(self._tables.profile_ids, id_keys))
 
     def profiles(self, distinct: Sequence[bytes]) -> list[int]:
         """Returns the ids of valid serialized profiles, and interns those that are new."""
-        if not self._may_have_whole_rows():
+        self._are_narrow = self._are_narrow or not self._may_have_whole_rows()
+        if self._are_narrow:
             numbers = self._narrow_profiles(distinct)
         else:
             # A profile from an earlier level keeps its id, so that a job's unchanged settings still compare equal.
@@ -81,7 +92,10 @@ class Interner:
         return self._writer.get(self._tables.meta, meta_keys.META_WHOLE_PROFILES) is not None
 
     def _narrow_profiles(self, serialized: Sequence[bytes]) -> list[int]:
-        wanted = self._narrow_rows(serialized, self._intern_all)
+        # During a sweep, interning known settings marks them, so every replica must do it.
+        if self._marks.position is not None or len(self._settings_ids) > _CACHED_SETTINGS:
+            self.clear_caches()
+        wanted = self._narrow_rows(serialized, self._intern_all, self._settings_ids)
         known = dict(self._writer.get_many(self._tables.profile_ids, wanted))
         if new := [*filterfalse(known.__contains__, dict.fromkeys(wanted))]:
             numbers = free_ids(self._writer.cursor(self._tables.profiles), self._state.profiles, len(new))
@@ -100,20 +114,22 @@ class Interner:
         for number, (_, _, settings) in zip(numbers, map(profile_rows.NARROW.unpack, new_rows), strict=True):
             by_settings.setdefault(settings, []).append(number)
         for settings, alike in by_settings.items():
-            settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, settings)
-            _, queue, _ = profile_rows.SETTINGS.unpack_from(settings_row)
-            self._listener.note_lanes(queue, alike)
+            if settings not in self._queues:
+                settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, settings)
+                _, self._queues[settings], _ = profile_rows.SETTINGS.unpack_from(settings_row)
+            self._listener.note_lanes(self._queues[settings], alike)
 
-    def _narrow_rows(self, serialized: Sequence[bytes], ids_of: _IdsOf) -> list[bytes]:
+    def _narrow_rows(self, serialized: Sequence[bytes], ids_of: _IdsOf, settings_ids: dict[bytes, int]) -> list[bytes]:
+        """`settings_ids` has the settings that need no lookup. The others are added to it."""
         settings, tenants, concurrency_keys = zip(*map(profile_rows.split, serialized), strict=True)
-        distinct = [*dict.fromkeys(settings)]
-        namespaces, queues, handlers = zip(*map(_names_in, distinct), strict=True)
-        names = ids_of(keys.NAMESPACE, namespaces), ids_of(keys.QUEUE, queues), ids_of(keys.HANDLER, handlers)
-        settings_rows = [*map(bytes.__add__, map(profile_rows.SETTINGS.pack, *names), distinct)]
-        settings_ids = dict(zip(distinct, ids_of(keys.SETTINGS, settings_rows), strict=True))
+        if unknown := [*filterfalse(settings_ids.__contains__, dict.fromkeys(settings))]:
+            namespaces, queues, handlers = zip(*map(_names_in, unknown), strict=True)
+            names = ids_of(keys.NAMESPACE, namespaces), ids_of(keys.QUEUE, queues), ids_of(keys.HANDLER, handlers)
+            settings_rows = [*map(bytes.__add__, map(profile_rows.SETTINGS.pack, *names), unknown)]
+            settings_ids.update(zip(unknown, ids_of(keys.SETTINGS, settings_rows), strict=True))
         key_ids = [0] * len(serialized)
         if keyed := [*compress(range(len(serialized)), concurrency_keys)]:
-            prefixes = {one: namespace + b"\0" for one, namespace in zip(distinct, namespaces, strict=True)}
+            prefixes = {one: _names_in(one)[0] + b"\0" for one in set(settings)}
             texts = [prefixes[settings[at]] + concurrency_keys[at] for at in keyed]
             for at, number in zip(keyed, ids_of(keys.CONCURRENCY_KEY, texts), strict=True):
                 key_ids[at] = number

@@ -112,11 +112,12 @@ class ProfileCache:
         asked = profile_ids.tobytes()
         if self._latest_columns is None or self._latest_columns[0] != asked:
             records, is_cached = self._columns.get(profile_ids)
-            if np.count_nonzero(is_cached) < len(is_cached):
+            if False in is_cached.tobytes():
                 positions = (~is_cached).nonzero()[0]
                 missing = arrays.distinct(wanted := profile_ids[positions])
                 loaded = self._read_columns(missing)
-                self._grow_columns()
+                if missing[-1] >= self._columns.size:
+                    self._grow_columns()
                 self._columns.put(missing, loaded)
                 records.put(positions, loaded.take(missing.searchsorted(wanted)))
             self._latest_columns = asked, ProfileColumns(records, self._settings)

@@ -53,8 +53,11 @@ class Refusals:
         return found
 
 
+_REFUSALS = Rejected, CancelNeedsWorker
+
+
 def is_refusal(result: Result) -> bool:
     """Whether this result informs the caller that the command, or a part of it, was not carried out."""
     if isinstance(result, CreatedEach):
-        return any(map(is_refusal, result.results))
-    return isinstance(result, Rejected | CancelNeedsWorker)
+        return Rejected in map(type, result.results)
+    return isinstance(result, _REFUSALS)

@@ -74,6 +74,7 @@ def recent_slots(view: View, queues: Queues, names: Iterable[str], now_ms: int) 
 
     The figures come from the queues' history, which is the same on every node and survives a restart.
     """
+    view.catch_up()
     first_ms = history_rows.bucket_of(max(0, now_ms - IDLE_AFTER_MS))
     buckets = range(first_ms, now_ms + 1, history_rows.BUCKET_MS)
     means = []

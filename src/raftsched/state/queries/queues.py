@@ -74,6 +74,7 @@ def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
     any queue, because nothing is known about the time before. A later bucket in which this queue has no row is all
     zeros.
     """
+    view.catch_up()
     table = view.tables.queue_history
     if not (cursor := view.cursor(table)).first():
         return {}

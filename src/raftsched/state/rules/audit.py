@@ -93,7 +93,8 @@ def record_creates(
     """Records requests of a CreateMany under the id `context.token`, as `apply_recorded` records a CreateJobs."""
     if new_jobs:
         record.job_id, record.job_count = new_jobs.start, len(new_jobs)
-    _note_merges(record, results)
+    if len(new_jobs) < len(results):
+        _note_merges(record, results)
     table = context.tables.audit if has_schedule else context.tables.audit_creates
     head = audit_rows.Head(context.rewind.epoch, context.now_ms, new_jobs.stop - 1, len(new_jobs))
     context.writer.put(table, record_key := keys.pack_id(context.token), audit_rows.pack(head, record))

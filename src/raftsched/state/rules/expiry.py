@@ -15,6 +15,7 @@ reach needs no row for that age.
 """
 
 from collections.abc import Sequence
+from operator import attrgetter
 
 import numpy as np
 
@@ -96,23 +97,24 @@ def on_run_ended(context: ApplyContext, job: int, scheduled_for_ms: int) -> None
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Wakes the waiters, and adds checks for the executions whose retention is not just the default age."""
     batch, columns, jobs = ended.batch, ended.columns, ended.batch["job"]
-    if _has_rows(context, bytes((Awaited.RUN,))) and (awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist())):
+    has_waiters = context.writer.has_rows(context.tables.expiry, bytes((Awaited.RUN,)))
+    if has_waiters and (awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist())):
         for job, scheduled_for_ms in zip(jobs.tolist(), batch["scheduled_for_ms"].tolist(), strict=True):
             if job in awaited:
                 on_run_ended(context, job, scheduled_for_ms)
-    if np.count_nonzero(batch.causes):
+    if True in (batch.causes != 0).tobytes():
         # Retention follows the job's current settings. A replay or a queued trigger may carry older settings, so the
         # profiles are read from the jobs instead of from the executions.
         profiles = job_heads.profiles_of(context.writer, jobs)
         columns = context.catalog.columns(profiles + (profiles == 0) * batch["profile"])
-    if any(traits.retention_age_ms for traits in columns.counts):
+    if any(map(attrgetter("retention_age_ms"), columns.counts)):
         for age_ms, positions in arrays.positions_by_value(columns.each(lambda traits: traits.retention_age_ms)):
             if age_ms:
                 ends_ms = np.maximum(batch["fired_ms"], batch["ended_ms"])[positions]
                 since_ms = min(context.now_ms, *ends_ms.tolist())
                 add_check(context, *at_age(age_ms, since_ms), Check.EXECUTIONS, batch.ids[positions].tolist())
     default = default_max_executions(context)
-    if default or any(traits.retention_executions for traits in columns.counts):
+    if default or any(map(attrgetter("retention_executions"), columns.counts)):
         is_limited = columns.each(lambda traits: traits.retention_executions or default) != 0
         check_now(context, Check.JOBS, arrays.distinct(jobs[is_limited & (batch["previous"] != 0)]).tolist())
 

@@ -59,8 +59,13 @@ def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: i
     """Counts one or more successes that no circuit has slowed. `handlers` has the handler id of each."""
     order = arrays.stable_order(handlers)
     starts = arrays.run_starts(handlers[order])
-    firsts, counts = order[starts], arrays.run_lengths(starts, len(order))
-    columns = handlers[firsts], counts, np.minimum.reduceat(ended["leased_ms"][order], starts), ended["session"][firsts]
+    firsts, counts = order[starts], arrays.run_lengths(starts, order.size)
+    columns = (
+        handlers[firsts],
+        counts,
+        np.minimum.reduceat(ended["leased_ms"][order], starts),
+        ended.records["session"][firsts],
+    )
     changed = {}
     for handler, count, leased_ms, session in zip(*map(np.ndarray.tolist, columns), strict=True):
         slot = handler_slot(handler)

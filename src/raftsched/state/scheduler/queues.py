@@ -20,6 +20,7 @@ from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.queues.queue_rows import QueuePauseRow
 from raftsched.store.writer import Writer
 
+_NO_FLOWS = (0,) * len(Flow)
 _OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
 
 
@@ -192,7 +193,7 @@ class Queues:
         self._rates[name].count(flow, count, self.clock.now_ms)
         self.total_rates.count(flow, count, self.clock.now_ms)
         if flow in _OUTCOMES and self.clock.level >= levels.QUEUE_HISTORY:
-            self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
+            self.outcomes.setdefault(name, [*_NO_FLOWS])[flow] += count
 
     def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:
         """Adds events to their queues' rates. Executions are counted by *traits*, settings that include the queue."""

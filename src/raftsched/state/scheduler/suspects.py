@@ -65,7 +65,8 @@ class Suspects:
 
     def trim(self) -> None:
         """Drops the ready queues that are empty. Call it only between entries."""
-        self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
+        if self._ready:
+            self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
 
     def clear(self) -> None:
         """Drops all ready queues, so that they can be loaded again."""

@@ -69,11 +69,11 @@ class ExecutionBatch:
         cause: int = 0,
     ) -> "ExecutionBatch":
         """Returns PENDING executions with consecutive ids, from `first` on."""
-        records = np.zeros(len(job), OPAQUE_RECORD).view(RECORD)
+        records = np.zeros(job.size, OPAQUE_RECORD).view(RECORD)
         records["job"], records["previous"], records["scheduled_for_ms"] = job, previous, scheduled_for_ms
         records["cause_and_payload"], records["profile"] = payload_bytes | (cause << _PAYLOAD_BITS), profile
         records["fired_ms"], records["status"] = fired_ms, int(ExecutionState.PENDING)
-        return cls(arrays.id_range(first, len(job)), records, {})
+        return cls(arrays.id_range(first, job.size), records, {})
 
     @classmethod
     def of_rows(cls, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> "ExecutionBatch":
@@ -95,7 +95,7 @@ class ExecutionBatch:
         )
 
     def __len__(self) -> int:
-        return len(self.ids)
+        return self.ids.size
 
     def __getitem__(self, field: str) -> Ints:
         found: Ints = self.records[field].astype(np.int64)
@@ -129,7 +129,7 @@ class ExecutionBatch:
         return self._with(self.ids[positions], self.records.take(positions))
 
     def part(self, start: int, stop: int) -> "ExecutionBatch":
-        return self if stop - start == len(self) else self._with(self.ids[start:stop], self.records[start:stop])
+        return self if stop - start == self.ids.size else self._with(self.ids[start:stop], self.records[start:stop])
 
     def _with(self, ids: Ints, records: Records) -> "ExecutionBatch":
         """Returns a batch of some of these executions."""
@@ -141,7 +141,7 @@ class ExecutionBatch:
         return ExecutionBatch(ids, records, {one: tails[one] for one in candidates.tolist() if one in tails})
 
     def where(self, mask: Mask) -> "ExecutionBatch":
-        return self if np.count_nonzero(mask) == len(mask) else self.take(mask.nonzero()[0])
+        return self.take(mask.nonzero()[0]) if False in mask.tobytes() else self
 
     def changed(self, *, tails: Mapping[int, bytes] | None = None, **fields: Ints | int) -> "ExecutionBatch":
         """Returns the executions with these fields replaced, each by an array or by one value for all."""

@@ -134,7 +134,7 @@ class BlockWriter(BlockReader):
         """Writes new blocks, with numbers above `after` and all others. Returns the executions' new pointers."""
         pointers, start = batch["status"], 0
         for number, (part, errors) in enumerate(self._split(batch, results), max(after, self.newest) + 1):
-            stop = start + len(part)
+            stop = start + part.ids.size
             self.put(number, part, results[start:stop], errors)
             pointers[start:stop] += number << STATUS_BITS
             start = stop

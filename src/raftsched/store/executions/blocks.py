@@ -47,10 +47,10 @@ _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
 
 def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
     """Splits executions into the parts that each become an execution block. Yields each with its packed errors."""
-    for first in range(0, len(batch), MOST_EXECUTIONS):
-        whole = batch.part(first, min(first + MOST_EXECUTIONS, len(batch)))
-        errors = pack_errors(whole)
-        if len(errors) <= ENOUGH_ERRORS_BYTES:
+    for first in range(0, batch.ids.size, MOST_EXECUTIONS):
+        whole = batch.part(first, min(first + MOST_EXECUTIONS, batch.ids.size))
+        errors = pack_errors(whole) if whole.tails else b""
+        if not errors or len(errors) <= ENOUGH_ERRORS_BYTES:
             yield whole, errors
             continue
         sizes = arrays.ints(list(map(len, map(whole.tails.get, whole.ids.tolist(), repeat(b"")))))
@@ -64,11 +64,11 @@ def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
 def pack(batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | None = None) -> bytes:
     """`errors` defaults to `pack_errors(batch)`. It may be a Reference, and so may each result."""
     records = batch.records.tobytes()
-    bitmap, varying = _varying_bytes(records) if len(batch) > 1 else (_NONE_VARY, b"")
+    bitmap, varying = _varying_bytes(records) if batch.ids.size > 1 else (_NONE_VARY, b"")
     numbers = _pack_tail_numbers(batch) if batch.tails else b""
     errors = pack_errors(batch) if errors is None else errors
-    errors_size = len(errors) + _IS_REFERENCE * isinstance(errors, Reference)
-    header = _HEADER.pack(len(batch), bitmap, len(batch.tails), errors_size)
+    errors_size = len(errors) + _IS_REFERENCE * isinstance(errors, Reference) if errors else 0
+    header = _HEADER.pack(batch.ids.size, bitmap, len(batch.tails), errors_size)
     ends = _pack_ends(results) if any(results) else b""
     return b"".join((header, arrays.pack(batch.ids), records[:_WIDTH], varying, numbers, errors, ends, *results))
 

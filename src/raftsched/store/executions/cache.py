@@ -45,7 +45,7 @@ class ExecutionCache:
 
     def fit(self, backlog: int, newest: int) -> None:
         """Sizes the cache for this many ready and leased executions, of which none has an id above `newest`."""
-        if max(KEPT_SLOTS, backlog * _OVERSIZED) < self._records.size:
+        if self._records.size > KEPT_SLOTS and self._records.size > backlog * _OVERSIZED:
             self._records.resize(KEPT_SLOTS)
         if not backlog:
             self._newest_when_idle = newest
@@ -60,8 +60,8 @@ class ExecutionCache:
 
     def _grow(self, ids: int) -> None:
         # A large cache takes several calls to grow, so it begins early.
-        if (size := min(1 << (ids + ids // 8).bit_length(), MOST_SLOTS)) > self._records.size:
-            self._records.resize(size)
+        if (wanted := ids + ids // 8) >= self._records.size and self._records.size < MOST_SLOTS:
+            self._records.resize(min(1 << wanted.bit_length(), MOST_SLOTS))
 
     @property
     def holds_backlog(self) -> bool:
@@ -78,13 +78,14 @@ class ExecutionCache:
     def find(self, ids: Ints) -> tuple[ExecutionBatch, Mask]:
         """Returns those of the executions that are cached, and whether each id is."""
         records, is_cached = self._records.get(ids)
-        tails = {execution: self._tails[execution] for execution in self._with_tails(ids)}
+        tails = {execution: self._tails[execution] for execution in self._with_tails(ids)} if self._tails else {}
         return ExecutionBatch(ids, records, tails).where(is_cached), is_cached
 
     def put(self, batch: ExecutionBatch) -> None:
-        self._grow(len(batch))
+        self._grow(batch.ids.size)
         self._records.put(batch.ids, batch.records)
-        self._forget_tails(batch.ids)
+        if self._tails:
+            self._forget_tails(batch.ids)
         if not batch.tails:
             return
         self._tails.update(batch.tails)

@@ -45,6 +45,8 @@ _KEY = struct.Struct(">BQ")
 _KEY_FIELDS = np.dtype([("tag", "u1"), ("number", ">i8")])
 _BOUNDS = struct.Struct(">QQ")
 _BOUNDS_TAG = 128
+# So many executions share the fixed cost of finding their index states and times.
+_EVALUATED_AT_ONCE = 128
 # Time bounds that enclose no time.
 _NO_BOUNDS = (1 << 63) - 1, 0
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
@@ -111,13 +113,31 @@ class IndexBuffer:
         self._writer, self._table = writer, writer.tables.execution_index
         # The ids, index states and times of the batches that were written since the last flush, in order.
         self._noted: list[tuple[Ints, Ints, Ints]] = []
+        # The batches after those, and their number of executions. They are evaluated together. None has tails.
+        self._waiting: list[ExecutionBatch] = []
+        self._waiting_count = 0
 
     def note(self, changed: ExecutionBatch) -> None:
-        if changed:
-            self._noted.append((changed.ids, *_states_and_times_ms(changed)))
+        if not changed.ids.size:
+            return
+        if not self._waiting:
             self._writer.defer(self.write)
+        if changed.tails:
+            # Tails are found by id, so they would be mistaken for those of an execution's other states.
+            self._evaluate()
+        self._waiting.append(changed)
+        self._waiting_count += changed.ids.size
+        if changed.tails or self._waiting_count >= _EVALUATED_AT_ONCE:
+            self._evaluate()
+
+    def _evaluate(self) -> None:
+        if self._waiting:
+            joined = ExecutionBatch.joined(self._waiting)
+            self._noted.append((joined.ids, *_states_and_times_ms(joined)))
+            self._waiting, self._waiting_count = [], 0
 
     def write(self) -> None:
+        self._evaluate()
         if not self._noted:
             return
         noted, self._noted = self._noted, []

@@ -48,7 +48,7 @@ def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) ->
 def deadlines_ms(row: bytes) -> list[int]:
     """Returns the time at which each of a lease's run timeouts ends."""
     (leased_ms, timeouts), _, _ = _split(row)
-    return [leased_ms + timeout_ms for timeout_ms in id_columns.unpack_ids(timeouts)]
+    return [leased_ms + timeout_ms for timeout_ms in id_columns.unpack_ids(timeouts)] if timeouts else []
 
 
 def _split(row: bytes) -> tuple[tuple[int, bytes], bytes, bytes]:

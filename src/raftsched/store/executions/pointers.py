@@ -63,9 +63,9 @@ class PointerReader:
 
     @property
     def _log(self) -> _Log:
-        found: _Log | None = self._reads.shared.get(_Log)
-        if found is None:
-            found = self._reads.shared[_Log] = _Log(self._reads)
+        if _Log not in self._reads.shared:
+            self._reads.shared[_Log] = _Log(self._reads)
+        found: _Log = self._reads.shared[_Log]
         return found
 
     def get(self, execution: int) -> int:
@@ -137,13 +137,14 @@ class Pointers(PointerReader):
 
     @property
     def log_entries(self) -> int:
-        return len(self._log.ids)
+        return self._log.ids.values.size
 
     @property
     def needs_checkpoint(self) -> bool:
-        pages = len(self._log.pages)
-        enough = min(max(FEWEST_ENTRIES, ENTRIES_PER_PAGE * pages), MOST_ENTRIES)
-        return self.log_entries >= enough or pages >= MOST_PAGES
+        log = self._log
+        entries, pages = log.ids.values.size, len(log.pages)
+        is_worthwhile = entries >= FEWEST_ENTRIES and entries >= ENTRIES_PER_PAGE * pages
+        return is_worthwhile or entries >= MOST_ENTRIES or pages >= MOST_PAGES
 
     @property
     def first_logged_block(self) -> int:
@@ -187,18 +188,17 @@ class Pointers(PointerReader):
         self._writer.note(self._table, _pack_pairs(ids, pointers))
         former = np.empty_like(pointers)
         pages, offsets = np.divmod(ids, PAGE_IDS)
-        page_keys = arrays.as_keys(pages[arrays.run_starts(pages)])
-        stored = map(self._writer.cursor(self._table).get, page_keys)
-        for key, value, (start, stop) in zip(page_keys, stored, arrays.runs(pages), strict=True):
+        for start, stop in arrays.runs(pages):
+            value = self._writer.get(self._table, key := keys.pack_id(pages.item(start)))
             page, places = np.frombuffer(bytearray(_full(value)), _NUMBER), offsets[start:stop]
             former[start:stop], page[places] = page[places], pointers[start:stop]
             self._put_page(key, page)
         return former
 
     def _put_page(self, key: bytes, page: Ints) -> None:
-        if np.count_nonzero(page) > _MOST_PAIRS:
+        if (offsets := (page != 0).nonzero()[0]).size > _MOST_PAIRS:
             self._writer.put_noted(self._table, key, page.tobytes())
-        elif len(offsets := page.nonzero()[0]):
+        elif offsets.size:
             self._writer.put_noted(self._table, key, _pack_pairs(offsets, page[offsets]))
         else:
             self._writer.delete(self._table, key)
@@ -212,7 +212,7 @@ def _pages_of(ids: Ints) -> list[int]:
 
 
 def _pack_pairs(numbers: Ints, pointers: Ints) -> bytes:
-    pairs = np.empty(len(numbers), _PAIR)
+    pairs = np.empty(numbers.size, _PAIR)
     pairs["key"], pairs["pointer"] = numbers, pointers
     return pairs.tobytes()
 

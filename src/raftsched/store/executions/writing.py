@@ -69,7 +69,7 @@ class Executions(ExecutionReader):
 
     def find(self, ids: Ints) -> tuple[ExecutionBatch, Mask]:
         cached, is_cached = self.cache.find(ids)
-        parts = [cached] if len(cached) == len(ids) else [cached, super().find(ids[~is_cached])[0]]
+        parts = [cached] if cached.ids.size == ids.size else [cached, super().find(ids[~is_cached])[0]]
         if self._added or self._changed:
             staged = {key: row for key in arrays.as_keys(ids) if (row := self._staged(key))}
             stored = ExecutionBatch.joined(parts)
@@ -117,7 +117,7 @@ class Executions(ExecutionReader):
         """Stores one or more new executions."""
         self.flush()
         self._events.executions(batch.first("status"), batch)
-        self.cache.expect(len(batch))
+        self.cache.expect(batch.ids.size)
         self._create(batch, ())
 
     def write(self, batch: ExecutionBatch, results: Sequence[bytes] = ()) -> None:

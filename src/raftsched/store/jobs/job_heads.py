@@ -46,7 +46,7 @@ class _Pages:
         ids |= self.entries["last_id_byte"]
         # For each job: the position of its entry, and whether it has one.
         self.places = ids.searchsorted(jobs)
-        self.has_entry = ids.take(self.places, mode="clip") == jobs if len(ids) else np.zeros(len(jobs), np.bool_)
+        self.has_entry = ids.take(self.places, mode="clip") == jobs if ids.size else np.zeros(len(jobs), np.bool_)
 
 
 class JobHeads:
@@ -57,7 +57,7 @@ class JobHeads:
 
     def __init__(self, writer: Writer, jobs: Ints) -> None:
         pages = _Pages(writer, jobs)
-        if np.count_nonzero(pages.has_entry) < len(jobs):
+        if False in pages.has_entry.tobytes():
             # Before level 4, a job's head and definition shared one row. No scan migrates such rows: each is split
             # here, when its job next fires.
             job_table.split(writer, arrays.as_keys(np.sort(jobs[~pages.has_entry])))

@@ -13,7 +13,7 @@ a zero byte, as every time does, whereas a whole row begins with a state, which 
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, groupby
+from itertools import chain, groupby, pairwise
 from typing import Protocol
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
@@ -131,9 +131,10 @@ def append(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[byte
     writer.put_many(tables.jobs, packed_jobs, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
     entries = bytearray(b"\0" + b"\0".join([job_row[:HEAD_BYTES] for job_row in job_rows]))
     entries[::ENTRY_BYTES] = b"".join(packed_jobs)[keys.ID_BYTES - 1 :: keys.ID_BYTES]
-    starts = range(-(packed_jobs[0][-1] % PAGE_IDS), len(packed_jobs), PAGE_IDS)
-    page_keys = [_page_key(packed_jobs[max(0, start)]) for start in starts]
-    pages = [bytes(entries[max(0, start) * ENTRY_BYTES : (start + PAGE_IDS) * ENTRY_BYTES]) for start in starts]
+    count = len(packed_jobs)
+    starts = 0, *range(PAGE_IDS - packed_jobs[0][-1] % PAGE_IDS, count, PAGE_IDS)
+    page_keys = [*map(_page_key, map(packed_jobs.__getitem__, starts))]
+    pages = [bytes(entries[start * ENTRY_BYTES : stop * ENTRY_BYTES]) for start, stop in pairwise((*starts, count))]
     if begun := writer.get(tables.job_heads, page_keys[0]):
         writer.put(tables.job_heads, page_keys.pop(0), begun + pages.pop(0))
     if pages:

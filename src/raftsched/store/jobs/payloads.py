@@ -10,6 +10,7 @@ An execution's payload may lie under another key; `movable_payloads.key_of` find
 """
 
 from collections.abc import Sequence
+from itertools import compress
 
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.store import keys
@@ -21,8 +22,8 @@ _DIGEST = b"d"
 
 def append(writer: Writer, packed_jobs: Sequence[bytes], payloads: Sequence[bytes]) -> None:
     """Stores the payloads of new jobs. An empty payload gets no row."""
-    table, stored = writer.tables.payloads, [payload for payload in payloads if payload]
-    stored_keys = [key for key, payload in zip(packed_jobs, payloads, strict=True) if payload]
+    table, stored = writer.tables.payloads, [*filter(None, payloads)]
+    stored_keys = [*compress(packed_jobs, payloads)]
     writer.put_many(table, stored_keys, stored, append=True)
     if max(map(len, stored), default=0) > SMALL_PAYLOAD_MAX_BYTES:
         for key, payload in zip(stored_keys, stored, strict=True):

@@ -8,6 +8,7 @@ row keeps a duplicate from being counted twice. The table exists from level 3 on
 """
 
 import struct
+from itertools import repeat
 from typing import NamedTuple
 
 from raftsched.model.limits import DAY_MS
@@ -44,7 +45,7 @@ class Figures(NamedTuple):
         return cls(*_FIGURES.unpack(value)) if value else cls()
 
     def pack(self) -> bytes:
-        return _FIGURES.pack(*[min(number, keys.MAX_ID) for number in self])
+        return _FIGURES.pack(*map(min, self, repeat(keys.MAX_ID)))
 
     def plus(self, other: "Figures") -> "Figures":
         return Figures(

@@ -15,6 +15,7 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, dropwhile
+from operator import itemgetter
 from typing import NamedTuple
 
 import numpy as np
@@ -27,6 +28,7 @@ from raftsched.store.id_ranges import ranges_in
 
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")
+_RANGE = struct.Struct(">QQ")
 _TIME = struct.Struct(">Q")
 # A section's header: event type, skip reason, and the lengths of the namespace, queue, handler, jobs, ranges and alert.
 _SECTION = struct.Struct(">BBHHHIII")
@@ -35,6 +37,10 @@ _SECTION = struct.Struct(">BBHHHIII")
 _MIXED = 255
 _MIXED_SECTION = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
+# Splits a column into the first byte of every number, the second byte of every number, and so on.
+_planes_of = itemgetter(*(slice(at, None, keys.ID_BYTES) for at in range(keys.ID_BYTES)))
+# An empty column, as `_narrowed` stores it.
+_NO_NUMBERS = b"\0"
 
 
 class FeedHead(NamedTuple):
@@ -81,7 +87,7 @@ class Section(NamedTuple):
         if not self.ranges:
             yield 0, self.jobs
         start = 0
-        for first, count in struct.iter_unpack(">QQ", self.ranges):
+        for first, count in _RANGE.iter_unpack(self.ranges):
             end = start + count * keys.ID_BYTES
             yield first, self.jobs[start:end]
             start = end
@@ -122,22 +128,23 @@ def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section
 
 def pack_ranges(ids: Ints) -> bytes:
     """Returns `Section.ranges` for one or more executions."""
-    if len(ids) == 1:
-        return id_columns.pack_ids((ids.item(), 1))
+    if ids.size == 1:
+        return _RANGE.pack(ids.item(), 1)
     # An id minus its position is constant within a range of consecutive ids, so a range starts wherever that changes.
     starts = arrays.run_starts(ids - arrays.id_range(0, len(ids)))
     return id_columns.interleave(arrays.pack(ids[starts]), arrays.pack(arrays.run_lengths(starts, len(ids))))
 
 
-def pack_row(time_ms: int, sections: Iterable[Section | MixedSection]) -> bytes:
-    parts = [_TIME.pack(time_ms)]
-    for section in sections:
-        if isinstance(section, MixedSection):
-            parts.append(section.pack())
-            continue
-        tail = (*map(str.encode, section.source), _narrowed(section.jobs), _narrowed(section.ranges), section.alert)
-        parts += (_SECTION.pack(section.type, section.skip_reason, *map(len, tail)), *tail)
-    return b"".join(parts)
+def pack_section(
+    event_type: int, source: Source, jobs: bytes, ranges: bytes, skip_reason: int = 0, alert: bytes = b""
+) -> bytes:
+    """Takes the fields of a Section."""
+    tail = (*map(str.encode, source), _narrowed(jobs), _narrowed(ranges) if ranges else _NO_NUMBERS, alert)
+    return b"".join((_SECTION.pack(event_type, skip_reason, *map(len, tail)), *tail))
+
+
+def pack_row(time_ms: int, sections: Iterable[bytes]) -> bytes:
+    return b"".join((_TIME.pack(time_ms), *sections))
 
 
 def time_of(row: bytes) -> int:
@@ -169,11 +176,10 @@ def _narrowed(column: bytes) -> bytes:
     The result is the remaining width, then the first byte of every number, then the second byte of every number, and so
     on.
     """
-    if len(column) <= keys.ID_BYTES:
+    if (count := len(column) // keys.ID_BYTES) <= 1:
         digits = column.lstrip(b"\0")
         return bytes((len(digits),)) + digits
-    zeros = bytes(len(column) // keys.ID_BYTES)
-    planes = list(dropwhile(zeros.__eq__, [column[at :: keys.ID_BYTES] for at in range(keys.ID_BYTES)]))
+    planes = list(dropwhile(bytes(count).__eq__, _planes_of(column)))
     return b"".join([bytes((len(planes),)), *planes])
 
 

@@ -13,7 +13,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import journal, parents
 from raftsched.state.rules.executions import batch_failures, completions, failures
 from raftsched.state.rules.executions.transitions import SNOOZE, status
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Mask
 from raftsched.store.executions import families, journals
 from raftsched.store.executions.batch import ExecutionBatch
@@ -27,11 +27,13 @@ _MOST_SPAWNS_READ = 10
 def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results: Sequence[bytes]) -> None:
     """Lets executions succeed whose handlers have returned, except for the parents that return too early.
 
-    `returned` is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
+    `returned` is not empty, is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
     """
-    if context.writer.has_rows(context.tables.families):
-        for one in journals.among(context.writer, returned.ids.tolist()):
-            journal.go_past_failures(context, one, returned["token"].item(returned.ids.searchsorted(one.execution)))
+    if not context.writer.has_rows(context.tables.families):
+        completions.succeed(context, returned, results)
+        return
+    for one in journals.among(context.writer, returned.ids.tolist()):
+        journal.go_past_failures(context, one, returned["token"].item(returned.ids.searchsorted(one.execution)))
     if early := [family for family in parents.among(context, returned) if _may_be_too_early(context, family)]:
         positions = returned.ids.searchsorted([family.execution for family in early])
         for family, at in zip(early, positions.tolist(), strict=True):
@@ -61,7 +63,7 @@ def are_held(context: ApplyContext, batch: ExecutionBatch) -> Mask:
     """Returns whether each execution has returned, and is waiting for its children."""
     found = parents.among(context, batch)
     held = [one.execution for one in found if (wait := families.wait_of(context.writer, one)) and wait.returned]
-    return np.isin(batch.ids, held)
+    return arrays.is_among(batch.ids, arrays.ints(held)) if held else np.zeros(len(batch), np.bool_)
 
 
 def end(context: ApplyContext, execution_key: bytes, execution_row: bytes, result: bytes, spawns: list[Spawn]) -> None:

@@ -5,7 +5,7 @@ be rejected identically on every replica instead of crashing them all.
 """
 
 import math
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from functools import lru_cache
 from itertools import compress
 from operator import lt
@@ -160,19 +160,19 @@ def check_jobs(
     """
     schedules = [new.schedule for new in command.schedules[:]]
     context.catalog.check_capacity(command.profiles, schedules)
-    _check_each(jobs.profiles, lambda at: at < len(profiles), "is not one of the profiles", "profile")
-    _check_each(jobs.schedules, lambda at: at <= len(schedules), "is not one of the schedules", "schedule")
-    _check_each(jobs.due_ms, lambda due_ms: 0 <= due_ms < MAX_DUE_MS, "is out of range", "due_ms")
+    _check_each(jobs.profiles, len(profiles), "is not one of the profiles", "profile")
+    _check_each(jobs.schedules, len(schedules) + 1, "is not one of the schedules", "schedule")
+    _check_each(jobs.due_ms, MAX_DUE_MS, "is out of range", "due_ms")
     if schedules and any(jobs.due_ms):
         ends_ms = [keys.MAX_MS, *map(_interval_end_ms, schedules)]
         for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
             if due_ms >= ends_ms[schedule]:
                 raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
     sizes, max_bytes = list(map(len, jobs.payloads)), limits.payload_max_bytes(context.level)
-    _check_each(sizes, lambda size: size <= max_bytes, f"is larger than {max_bytes} bytes", "payload")
+    _check_each(sizes, max_bytes + 1, f"is larger than {max_bytes} bytes", "payload")
     if not any(jobs.names):
         return {}
-    _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
+    _check_each(list(map(len, jobs.names)), limits.NAME_MAX_LENGTH + 1, "is too long", "name")
     namespaces = [profile.namespace for profile in profiles]
     numbers = [*compress(range(len(jobs.names)), jobs.names)]
     wanted = [*compress(zip(map(namespaces.__getitem__, jobs.profiles), jobs.names, strict=True), jobs.names)]
@@ -198,13 +198,10 @@ def _refuse_taken(
         seen.add((namespace, name))
 
 
-def _check_each(column: Sequence[int], is_valid: Callable[[int], bool], problem: str, field: str) -> None:
-    """Raises InvalidField for the first value that fails `is_valid`.
-
-    The valid values must form an interval, because the usual case checks only the minimum and the maximum.
-    """
-    if not (is_valid(min(column)) and is_valid(max(column))):
-        number = next(number for number, value in enumerate(column) if not is_valid(value))
+def _check_each(column: Sequence[int], end: int, problem: str, field: str) -> None:
+    """Raises InvalidField for the first value that is negative, or not below `end`."""
+    if min(column) < 0 or max(column) >= end:
+        number = next(number for number, value in enumerate(column) if not 0 <= value < end)
         raise InvalidField(problem, field=f"jobs[{number}].{field}")
 
 

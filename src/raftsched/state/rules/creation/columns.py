@@ -7,7 +7,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from operator import add
+from operator import add, attrgetter
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -56,13 +56,13 @@ def columns(writer: Writer, command: command_pb2.CreateJobs) -> JobColumns:
     """Returns the jobs of `command.jobs`, which has one message per job. Raises InvalidField."""
     jobs = command.jobs[:]
     return JobColumns(
-        [job.profile for job in jobs],
-        [job.schedule for job in jobs],
-        [job.due_ms for job in jobs],
-        [job.name for job in jobs],
-        [job.payload for job in jobs],
+        [*map(attrgetter("profile"), jobs)],
+        [*map(attrgetter("schedule"), jobs)],
+        [*map(attrgetter("due_ms"), jobs)],
+        [*map(attrgetter("name"), jobs)],
+        [*map(attrgetter("payload"), jobs)],
         [_labels_of_job(writer, number, job.labels) if job.labels else b"" for number, job in enumerate(jobs)],
-        frozenset(number for number in command.delayed if number < len(jobs)),
+        frozenset(filter(len(jobs).__gt__, command.delayed[:])),
     )
 
 
@@ -85,7 +85,7 @@ def packed_columns(writer: Writer, command: command_pb2.CreateJobs) -> JobColumn
         packed.names[:],
         packed.payloads[:],
         _labels_of_columns(writer, packed.labels, count),
-        frozenset(number for number in command.delayed if number < count),
+        frozenset(filter(count.__gt__, command.delayed[:])),
     )
 
 

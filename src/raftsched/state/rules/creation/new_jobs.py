@@ -32,6 +32,8 @@ def intern_schedules(
     context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns
 ) -> list[InternedSchedule | None]:
     """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
+    if not command.schedules:
+        return []
     return context.schedules.intern(
         command, Counter(jobs.schedules), context.now_ms, was_rewound=bool(context.rewind.epoch)
     )
@@ -76,9 +78,10 @@ def write_jobs(
     writer, tables = context.writer, context.tables
     packed_jobs = id_columns.pack_id_range(first, len(job_rows))
     context.job_writer.append(writer, packed_jobs, job_rows)
-    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, job_rows)
+    context.feed.jobs_with(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, settings)
     context.due.put_new(*due_first)
-    context.due.put_jobs(*due_tick, rows.DUE_TICK)
+    if schedules:
+        context.due.put_jobs(*due_tick, rows.DUE_TICK)
     if any(jobs.payloads):
         payloads.append(writer, packed_jobs, jobs.payloads)
     traces.keep(context, trace_rows.OF_JOB, packed_jobs, jobs.traces)

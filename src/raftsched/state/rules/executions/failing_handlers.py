@@ -97,7 +97,7 @@ def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
     if context.level < levels.CIRCUITS:
         return
     circuits, columns = context.limits.circuits, context.catalog.columns(ended["profile"])
-    if circuits.by_slot or np.count_nonzero(ended.records["failures"]):
+    if circuits.by_slot or True in (ended.records["failures"] != 0).tobytes():
         is_slowed = _recover(context, ended, columns)
         usual_failures.learn(circuits, columns["handler"], ended["failures"], is_slowed)
         if is_slowed.any():

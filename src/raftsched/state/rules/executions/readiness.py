@@ -1,14 +1,12 @@
 """Puts executions that have become PENDING into their ready queues."""
 
-import numpy as np
-
 from raftsched.state.context import ApplyContext
 from raftsched.store import arrays
 from raftsched.store.executions.batch import ExecutionBatch
 
 
 def make_ready(context: ApplyContext, batch: ExecutionBatch) -> None:
-    if len(batch) and not np.count_nonzero(batch.records["suspicion"] > 0):
+    if batch.ids.size and True not in (batch.records["suspicion"] > 0).tobytes():
         context.ready.add(batch.ids, batch["profile"])
         return
     for suspicion, positions in arrays.positions_by_value(batch["suspicion"]):

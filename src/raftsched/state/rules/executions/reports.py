@@ -48,14 +48,14 @@ def match(
     order = arrays.stable_order(ids)
     found, exists = context.executions.find(ids[order])
     positions = order[exists]
-    has_token = found["token"] == tokens[positions]
+    has_token = found.records["token"] == tokens[positions]
     is_valid = has_token & is_in(found, states)
     stale: list[int] = []
-    if np.count_nonzero(is_valid) < len(ids):
+    if is_valid.size < ids.size or False in is_valid.tobytes():
         is_stale = np.ones(len(ids), np.bool_)
         is_stale[positions[is_valid | (has_token & is_repeat(found))]] = False
         stale = list(dict.fromkeys(id_columns.unpack_ids(arrays.pack(ids[is_stale]))))
         found, positions = found.where(is_valid), positions[is_valid]
-    if len(firsts := arrays.run_starts(found.ids)) < len(found):
+    if (firsts := arrays.run_starts(found.ids)).size < positions.size:
         found, positions = found.take(firsts), positions[firsts]
     return Matched(found, positions, stale)

@@ -45,7 +45,7 @@ def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
 def bounded_each(context: ApplyContext, leased_ms: Ints, started_ms: Ints, ended_ms: Ints) -> tuple[Ints, Ints]:
     """Returns the clamped starts and ends. A start of 0 means unknown, and stays 0."""
     now_ms = context.now_ms
-    if not np.count_nonzero((started_ms < leased_ms) | (ended_ms < started_ms) | (now_ms < ended_ms)):
+    if True not in ((started_ms < leased_ms) | (ended_ms < started_ms) | (now_ms < ended_ms)).tobytes():
         return started_ms, ended_ms
     # Just after a rewind of the clock, the time of a lease can be in the future. It then counts as now.
     leased_ms, is_known = np.minimum(leased_ms, now_ms), started_ms != 0

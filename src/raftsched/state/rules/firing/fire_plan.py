@@ -48,23 +48,23 @@ class FirePlan:
         self._timetables: dict[int, Timetable] = {}
         self.due_ms = due_ms
         self.recurs: Mask = heads.records["schedule"].astype(np.bool_)
-        self.fires_singly = np.zeros(len(heads), np.bool_)
+        self.fires_singly = np.zeros(due_ms.size, np.bool_)
         # The scheduled time of the occurrence.
         self.fire_ms = heads["scheduled_for_ms"]
         # The job's fixed offset from its ticks to their due times. It may be negative.
         self.jitter_ms = due_ms - self.fire_ms
         # The tick after `fire_ms`; 0 if there is none, or if the leader has not computed it yet.
-        self.next_ms = np.zeros(len(heads), np.int64)
+        self.next_ms = np.zeros(due_ms.size, np.int64)
         # Whether the occurrence is skipped, because an earlier run is unfinished.
-        self.overlaps = np.zeros(len(heads), np.bool_)
+        self.overlaps = np.zeros(due_ms.size, np.bool_)
         # Whether the job has a start deadline, `max_runs`, or an overlap policy that lists its unfinished executions.
         self.needs_tracking = self._having(lambda traits: not traits.fires_in_batches)
 
-        if np.count_nonzero(self.needs_tracking):
+        if True in self.needs_tracking.tobytes():
             self._check_tracking_policies()
-        if np.count_nonzero(heads.records["last_execution"]) or context.tracked:
+        if True in (heads.records["last_execution"] != 0).tobytes() or context.tracked:
             self._find_overlaps()
-        if np.count_nonzero(self.recurs):
+        if True in self.recurs.tobytes():
             self._find_ticks()
             self._record_overlaps()
 
@@ -164,7 +164,7 @@ class FirePlan:
 
     def _having(self, condition: Callable[[Traits], bool]) -> Mask:
         if not any(map(condition, self._profiles.counts)):
-            return np.zeros(len(self._heads), np.bool_)
+            return np.zeros(self.due_ms.size, np.bool_)
         return self._profiles.each(condition).astype(np.bool_)
 
     def _among(self, packed_jobs: set[bytes]) -> Mask:

@@ -1,6 +1,7 @@
 """Keeps the second job of a key from becoming ready, and frees the place of a job that ends."""
 
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -133,6 +134,6 @@ def _reschedule(context: ApplyContext, firsts: Sequence[bytes]) -> None:
 
 
 def _jobs_with_keys(batch: ExecutionBatch, columns: ProfileColumns) -> list[bytes]:
-    if not any(traits.has_key for traits in columns.counts):
+    if not any(map(attrgetter("has_key"), columns.counts)):
         return []
     return arrays.as_keys(batch["job"][columns.each(lambda traits: traits.has_key) != 0])

@@ -7,6 +7,7 @@ therefore the cluster's total.
 import itertools
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 
 import numpy as np
 
@@ -22,13 +23,15 @@ from raftsched.store.jobs import job_table
 from raftsched.store.records.feed_rows import Source
 from raftsched.v1 import execution_pb2
 
+_OUTCOMES = {status: status.name.lower() for status in ExecutionState}
+
 
 def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """Measures the start delay of executions that are leased for the first time.
 
     Pass their records from before the lease.
     """
-    fresh = taken.where(taken["token"] == 0)
+    fresh = taken.where(taken.records["token"] == 0)
     columns = context.catalog.columns(fresh["profile"])
     for traits, waits_ms in _sorted_by_traits(columns, np.maximum(context.now_ms - _due_ms(fresh, columns), 0)):
         context.job_metrics.start_delays.of((traits.source.queue,), context.now_ms).observe_sorted_ms(waits_ms)
@@ -42,25 +45,26 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     as due when it fired.
     """
     due_ms = fresh["scheduled_for_ms"]
-    if any(traits.jitter_ms for traits in columns.counts):
+    if any(map(attrgetter("jitter_ms"), columns.counts)):
         each = zip(columns.settings(), fresh["job"].tolist(), due_ms.tolist(), strict=True)
         due_ms = arrays.ints([profile.due_ms(job, tick_ms) for profile, job, tick_ms in each])
     causes = fresh.causes
-    if not np.count_nonzero(causes) and not any(traits.depends for traits in columns.counts):
+    if True not in (causes != 0).tobytes() and not any(map(attrgetter("depends"), columns.counts)):
         return due_ms
     return np.where(causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
 def _sorted_by_traits(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, list[int]]]:
-    """Yields each of the distinct traits with the values of its executions, in ascending order.
+    """Yields each of the distinct traits with the values of its executions, in ascending order. May reorder `values`.
 
     *Traits* are the job settings that many executions share, such as the queue (state/memory/profile_columns.py).
     """
-    numbers, start = itertools.count(), 0
-    if len(columns.counts) > 1:
+    numbers, start, counts = itertools.count(), 0, columns.counts
+    if len(counts) > 1:
         values = values[columns.each(lambda _: next(numbers)).argsort()]
-    for traits, count in columns.counts.items():
-        yield traits, np.sort(values[start : start + count]).tolist()
+    for traits, count in counts.items():
+        (own := values[start : start + count]).sort()
+        yield traits, own.tolist()
         start += count
 
 
@@ -97,7 +101,7 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own and not ended.are_skipped:
-        outcome = status.name.lower()
+        outcome = _OUTCOMES[status]
         for traits, count in ended.traits.items():
             context.job_metrics.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
 

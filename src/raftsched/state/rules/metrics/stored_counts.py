@@ -39,7 +39,9 @@ def apply_changes(context: ApplyContext) -> None:
     """
     for change in context.feed.changes:
         match change.type:
-            case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
+            case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if context.writer.has_rows(
+                context.tables.stored_counts, WATCHED
+            ):
                 for packed_job in _find(context, WATCHED, change.executions.packed_jobs()):
                     update_job(context, packed_job, has_succeeded=True)
             case event_pb2.EVENT_TYPE_JOB_DELETED:
@@ -145,11 +147,6 @@ def _take(context: ApplyContext, left: bytes, table: lmdb._Database, limit: int)
     else:
         context.writer.delete(context.tables.stored_counts, left)
     return found
-
-
-def _watches_any(context: ApplyContext) -> bool:
-    cursor = context.writer.cursor(context.tables.stored_counts)
-    return cursor.set_range(WATCHED) and cursor.key().startswith(WATCHED)
 
 
 def _find(context: ApplyContext, kind: bytes, packed_jobs: Sequence[bytes]) -> dict[bytes, bytes]:

@@ -80,7 +80,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
             if _STOPPING.isdisjoint(operation_actions(context.writer, workflows.workflow_of(context, successor))):
                 overlap.start_next_queued(context, successor)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
-    if not any(with_prefix(writer, table, prefix)):
+    if not writer.has_rows(table, prefix):
         return
     if not any(any(with_prefix(writer, table, prefix + profile)) for profile in ended.profiles):
         return
