@@ -35,6 +35,8 @@ _HANDLE_IN_KEY = struct.Struct(">4xI")
 # A ready block takes 400 bytes of memory, so executions that become ready one by one are added to an existing block of
 # their queue, up to _JOINED_RECORDS records. Only the newest _RECENT_BLOCKS blocks are searched for such a block.
 _JOINED_RECORDS, _RECENT_BLOCKS = 60, 16
+# `_may_list` first narrows down more ids than this, which costs about as much as searching for this many.
+_SEARCHED_SINGLY = 6
 # A starting node loads this many records at a time, which bounds its temporary memory.
 _LOADED_AT_ONCE = 100_000
 
@@ -98,14 +100,13 @@ class ReadyBlocks:
         """Adds records to a small block of the same queue and second, and returns its handle; None if there is none."""
         if len(records) >= _JOINED_RECORDS or not self._blocks:
             return None
-        cursor = self._writer.cursor(self._table)
-        recent = b"".join(islice(cursor.iterprev(values=False), _RECENT_BLOCKS))
+        # With many queues, the keys alone usually show that there is none.
+        recent = b"".join(islice(self._writer.cursor(self._table).iterprev(values=False), _RECENT_BLOCKS))
         if queue not in [self._blocks[handle].queue for (handle,) in _HANDLE_IN_KEY.iter_unpack(recent)]:
             return None
-        cursor.last()
         later: list[bytes] = []
-        for (handle,), (key, value) in zip(_HANDLE_IN_KEY.iter_unpack(recent), cursor.iterprev(), strict=False):
-            block = self._blocks[handle]
+        for key, value in islice(self._writer.cursor(self._table).iterprev(), _RECENT_BLOCKS):
+            block = self._blocks[handle := keys.unpack_id(key) & _HANDLE_MASK]
             size = (len(value) - BLOCK_HEAD.size) // READY.itemsize
             if block.second_ms != ready_ms // 1_000 * 1_000 or size > _JOINED_RECORDS:
                 break
@@ -117,7 +118,7 @@ class ReadyBlocks:
                 self._writer.put(self._table, key, value + records.tobytes())
                 block.live += len(records)
                 self._queues.add_ready(queue, block.head.ready_ms, len(records))
-                return int(handle)
+                return handle
             later.append(value)
         return None
 
@@ -171,8 +172,9 @@ class ReadyBlocks:
 
 def _may_list(values: list[bytes], ids: list[int]) -> bool:
     """Whether a stored ready block contains the bytes of one of these ids. Released levels count any offset."""
-    joined = b"".join(values)
-    at_each_offset = arrays.ints(np.ndarray(len(joined) - keys.ID_BYTES + 1, arrays.STORED_INT, joined, strides=(1,)))
-    near = at_each_offset[(at_each_offset >= min(ids)) & (at_each_offset <= max(ids))]
-    # A match across the boundary of two blocks does not count.
-    return any(keys.pack_id(one) in value for one in set(ids).intersection(near.tolist()) for value in values)
+    if len(ids) > _SEARCHED_SINGLY:
+        joined = b"".join(values)
+        numbers = arrays.ints(np.ndarray(len(joined) - keys.ID_BYTES + 1, arrays.STORED_INT, joined, strides=(1,)))
+        near = numbers[(numbers >= min(ids)) & (numbers <= max(ids))]
+        ids = [*set(ids).intersection(near.tolist())]
+    return any(key in value for key in map(keys.pack_id, ids) for value in values)
