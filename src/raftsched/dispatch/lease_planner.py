@@ -507,12 +507,12 @@ class LeasePlanner:
         """
         chosen: dict[Stream, int] = {}
         free_slots = total = 0
-        counts = division.counts
+        counts, most = division.counts, min(room.total, group.fitting)
         for stream in self._in_turn(group) if counts is None else counts:
             if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
             limit = min(limit, self._caps.get(stream, limit))
-            if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > room.total):
+            if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > most):
                 room.is_full |= total < wanted
                 break
             if not stream.uses_exchanges:
@@ -589,6 +589,7 @@ class LeasePlanner:
     def _deliver(self, group: Group, streams: Sequence[Stream], likely: int, result: Result) -> None:
         if leases := leases_in(result):
             group.served_s = self._clock.monotonic()
+            group.note_sizes(leases.values())
             group.leases_in_wait += 1
         else:
             group.emptied_s = self._clock.monotonic()

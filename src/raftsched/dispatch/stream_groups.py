@@ -2,11 +2,12 @@
 
 import math
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1.command_pb2 import POOLING_UNSPECIFIED, Pooling
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Leased
 from raftsched.v1.worker_pb2 import SlotPool
@@ -15,6 +16,8 @@ from raftsched.v1.worker_pb2 import SlotPool
 LEASE_LIMIT = MAX_EXECUTIONS
 # The most payload bytes that one command leases, since a lease reaches its worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
+# A command is planned for less, because sizes vary, and a selection that exceeds the limit must be repeated.
+_PLANNED_BYTES = PAYLOAD_BYTES_LIMIT * 7 // 8
 
 
 @dataclass(slots=True, eq=False)
@@ -109,6 +112,8 @@ class Group:
     expected_names: set[tuple[str, str]] = field(default_factory=set)
     # The most executions that its next lease is likely to get; see _GUESS_GROWTH in lease_planner.py.
     guess: int = sys.maxsize
+    # How many executions fit into one command, at the size of those in its latest lease.
+    fitting: int = LEASE_LIMIT
     # How many executions its latest lease has got, if that has left others throttled by a limit. Otherwise 0.
     admitted: int = 0
     # The time and the log index since which it has had work to lease. The time is infinite while it has none.
@@ -122,6 +127,13 @@ class Group:
     # When the group last got executions, and when it last got none.
     served_s: float = -math.inf
     emptied_s: float = -math.inf
+
+    def note_sizes(self, leases: Collection[Leased]) -> None:
+        """Sets `fitting`. If a command had shares for more, each worker would get a message with a tiny lease."""
+        size_bytes = sum([sum(map(len, one.payloads)) for one in leases])
+        mean_bytes = size_bytes // sum([len(one.executions) for one in leases]) if size_bytes else 0
+        # A large payload is worth a message of its own.
+        self.fitting = _PLANNED_BYTES // mean_bytes if 0 < mean_bytes <= SMALL_PAYLOAD_MAX_BYTES else LEASE_LIMIT
 
     def next_queues(self) -> tuple[str, ...]:
         """Returns the queues in the order for the next lease, and rotates that order."""

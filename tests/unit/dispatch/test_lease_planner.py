@@ -1,6 +1,7 @@
 """How workers' credits become leases."""
 
 import math
+from dataclasses import replace
 
 import pytest
 
@@ -13,7 +14,7 @@ from raftsched.dispatch.lease_planner import (
     STREAMS_AT_ONCE,
     LeasePlanner,
 )
-from raftsched.dispatch.stream_groups import LEASE_LIMIT
+from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, LeasedMany, Rejected
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
@@ -59,6 +60,18 @@ def test_credit_becomes_a_lease_for_its_session_and_queues() -> None:
     setup.poll()
     lease = setup.submitted.commands[0].lease_many
     assert (lease.shares[0].session, list(lease.queues), lease.shares[0].limit) == (7, ["default"], 10)
+
+
+def test_a_command_has_only_the_shares_that_payloads_of_the_latest_size_can_fill() -> None:
+    setup = Setup()
+    for stream in range(2, 12):
+        setup.planner.open(stream, 10 + stream, ["default"], setup.granted.append)
+        setup.planner.credit(stream, 100)
+    for shares, size_bytes in ((10, PAYLOAD_BYTES_LIMIT // 250), (2, 10), (6, 10)):
+        setup.poll()
+        assert [share.limit for share in setup.submitted.commands[-1].lease_many.shares] == [100] * shares
+        lease = replace(leased(100), payloads=[bytes(size_bytes)] * 100)
+        setup.submitted.resolve(LeasedMany({0: lease, 1: lease}))
 
 
 def test_without_ready_executions_in_its_queues_nothing_is_leased() -> None:
