@@ -45,7 +45,8 @@ NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
 # The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.
 STATE_ROOMS = {
-    "machine": {"earlier", "commands", "rules", "context", "scheduler", "memory", "results"},
+    "machine": {"merging", "earlier", "commands", "rules", "context", "scheduler", "memory", "results"},
+    "merging": {"commands", "context", "results"},
     "commands": {"earlier", "rules", "context", "scheduler", "memory", "results"},
     "earlier": {"commands", "rules", "context", "scheduler", "memory", "results"},
     "rules": {"context", "scheduler", "memory", "results"},

@@ -195,8 +195,8 @@ class Machine:
         context.index = index
         commands = self._decode(entry)
         context.spare_tokens = MAX_COMMANDS - (count := len(commands))
-        may_merge = count > 1 and context.level >= levels.MERGED_COMMANDS
-        planned = merging.plan(context, commands, self._commands[context.level].decode) if may_merge else commands
+        at_level = self._commands[context.level]
+        planned = merging.plan(context, commands, at_level.decode) if count > 1 and at_level.merges else commands
         self._apply_in_turn(planned, index << TOKEN_POSITION_BITS, effects)
         if context.writer.has_rows(context.tables.families) and families.has_work(context.writer):
             self._run(family_work.advance, "the table of families")

@@ -10,7 +10,6 @@ from unittest import mock
 import pytest
 
 from raftsched.internal.v1 import command_pb2 as commands
-from raftsched.model import levels
 from raftsched.state import merging
 from raftsched.state.commands.create_many import request_of
 from raftsched.state.results import CreatedEach, Rejected, Result
@@ -130,7 +129,7 @@ def test_merged_commands_have_the_outcome_of_applying_them_in_turn(node: Node, t
             merged |= {part[0].WhichOneof("op") for part in parts if len(part) > 1}
             order = [one for part in parts for one in part]
             assert sorted(order, key=lambda one: one.origin) == sorted(entry, key=lambda one: one.origin)
-            with mock.patch.object(levels, "MERGED_COMMANDS", levels.HIGHEST + 1):
+            with mock.patch.object(merging, "plan", lambda _context, unmerged, _decode: unmerged):
                 expected = in_turn.apply(entry_of(node, order))
             effects = node.apply(entry_of(node, entry))
             assert [(request, comparable(result)) for request, result in effects.results] == [

@@ -81,6 +81,8 @@ def running_loop() -> str:
     while not (module := frame.f_globals["__name__"]).startswith(("raftsched.dispatch.", "raftsched.node.")):
         if frame.f_code is Machine._apply_command.__code__:
             return f"proposed {frame.f_locals['name']}"
+        if frame.f_code is Machine._apply_merged.__code__:
+            return f"proposed {frame.f_locals['merged'].operation}"
         frame = frame.f_back
     return str(module.removeprefix("raftsched."))
 

@@ -33,6 +33,8 @@ class Commands(NamedTuple):
     decode: Callable[[bytes], Command]
     functions: dict[str, Apply]
     reclaim_is_due: Callable[[ApplyContext, RetentionSettings, int], bool]
+    # Whether the like commands of an entry are applied as one.
+    merges: bool
 
 
 # Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
@@ -117,6 +119,7 @@ def commands_at(level: int) -> Commands:
         Command.FromString if level == levels.HIGHEST else partial(_decode, level),
         {name: function for name, function in functions.items() if function is not None},
         retention.is_due if level >= levels.EXPIRY_INDEX else earlier_retention.is_due,
+        level >= levels.MERGED_COMMANDS,
     )
 
 
