@@ -6,8 +6,9 @@ fails, or which repeats the name or request id of another, counts as the last.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import groupby
-from typing import NamedTuple
+from operator import attrgetter, itemgetter
 
 from google.protobuf.message import DecodeError
 
@@ -28,11 +29,13 @@ MAX_REQUESTS = 2_500
 _KEY_BYTES = 32
 
 
-class _Request(NamedTuple):
+@dataclass(slots=True)
+class _Request:
     position: int
     asked: command_pb2.CreateRequest
     job: command_pb2.NewJob
     key: bytes
+    fingerprint: bytes
 
 
 def is_single(create: command_pb2.CreateJobs) -> bool:
@@ -65,23 +68,24 @@ def request_of(command: command_pb2.Command) -> command_pb2.CreateRequest:
 
 def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) -> CreatedEach:
     """Raises InvalidField only if the command itself is malformed."""
-    if len(command.requests) > min(MAX_REQUESTS, context.spare_tokens):
+    if (count := len(every := command.requests[:])) > min(MAX_REQUESTS, context.spare_tokens):
         raise InvalidField(f"must be at most {MAX_REQUESTS:,}", field="requests")
     first: list[_Request] = []
     repeating: list[_Request] = []
     seen: set[bytes | str] = set()
-    for position, asked in enumerate(command.requests):
-        one = _Request(position, asked, asked.job, asked.key)
-        if (len(one.key), len(asked.fingerprint)) != (_KEY_BYTES, FINGERPRINT_BYTES) or one.job.upstream_positions:
+    for position, asked in enumerate(every):
+        one = _Request(position, asked, asked.job, asked.key, asked.fingerprint)
+        if len(one.key) != _KEY_BYTES or len(one.fingerprint) != FINGERPRINT_BYTES or one.job.upstream_positions:
             raise InvalidField("must have a request id, and refer to no other request", field=f"requests[{position}]")
         unique = one.key, one.job.name or one.key
         (first if seen.isdisjoint(unique) else repeating).append(one)
         seen.update(unique)
-    _check_nested(command.requests)
+    _check_nested(every)
     creation = _Creation(context, command.fire_below)
-    for requests in (first, *([one] for one in repeating)):
-        creation.create(requests)
-    return CreatedEach([creation.results[position] for position in range(len(command.requests))])
+    creation.create(first)
+    for one in repeating:
+        creation.create([one])
+    return CreatedEach([*map(creation.results.__getitem__, range(count))])
 
 
 def _check_nested(requests: Sequence[command_pb2.CreateRequest]) -> None:
@@ -105,9 +109,9 @@ class _Creation:
     def create(self, requests: Sequence[_Request]) -> None:
         """Finishes requests whose ids all differ."""
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
-        for one in requests:
+        for one in requests if known else ():
             if one.key in known:
-                self.results[one.position] = known[one.key].result_for(one.asked.fingerprint)
+                self.results[one.position] = known[one.key].result_for(one.fingerprint)
         if not (new := [one for one in requests if one.key not in known]):
             return
         if isinstance(checked := self._check(new), CheckedJobs):
@@ -138,16 +142,16 @@ class _Creation:
             JobsCreated([job], False, [True]) if is_merged else JobsCreated(range(job, job + 1), False)
             for job, is_merged in zip(created.job_ids, created.merged or [False] * len(requests), strict=True)
         ]
-        pairs = [*zip(requests, made, strict=True)]
-        self.results.update({one.position: result for one, result in pairs})
-        known = [Known(one.asked.fingerprint, result.job_ids, result.merged) for one, result in pairs]
+        self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
+        each = zip(requests, made, strict=True)
+        known = [Known(one.fingerprint, result.job_ids, result.merged) for one, result in each]
         idempotency_keys.remember_each(context, [one.key for one in requests], known)
         # Adjacent requests with the same caller, namespace and name share an audit record.
-        for (audited, has_schedule), run in groupby(
-            pairs, lambda one: (one[0].asked.audit, bool(one[0].asked.schedule))
-        ):
+        labels = [(one.asked.audit, bool(one.asked.schedule)) for one in requests]
+        for (audited, has_schedule), run in groupby(zip(labels, made, strict=True), itemgetter(0)):
             results = [result for _, result in run]
-            new_jobs = range(newest_job + 1, newest_job + 1 + sum(not result.merged for result in results))
+            merged = sum(bool(result.merged) for result in results) if created.merged else 0
+            new_jobs = range(newest_job + 1, newest_job + 1 + len(results) - merged)
             newest_job += len(new_jobs)
             if (record := audit_pb2.AuditRecord.FromString(audited)).action:
                 context.use_tokens(1)

@@ -60,12 +60,8 @@ def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: i
     order = arrays.stable_order(handlers)
     starts = arrays.run_starts(handlers[order])
     firsts, counts = order[starts], arrays.run_lengths(starts, order.size)
-    columns = (
-        handlers[firsts],
-        counts,
-        np.minimum.reduceat(ended["leased_ms"][order], starts),
-        ended.records["session"][firsts],
-    )
+    earliest_ms = np.minimum.reduceat(ended["leased_ms"][order], starts)
+    columns = handlers[firsts], counts, earliest_ms, ended.records["session"][firsts]
     changed = {}
     for handler, count, leased_ms, session in zip(*map(np.ndarray.tolist, columns), strict=True):
         slot = handler_slot(handler)

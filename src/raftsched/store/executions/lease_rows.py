@@ -71,8 +71,11 @@ def _rows(heads: Sequence[tuple[int, bytes]], leases: Ints, ids: Ints, combined:
     held_columns = _divide(arrays.pack(ids), keys.ID_BYTES, leases, len(heads))
     found = []
     for (leased_ms, timeouts), counted, held in zip(heads, pair_columns, held_columns, strict=True):
+        if not held:
+            found.append(b"")
+            continue
         head = rows.LEASE_HEAD.pack(leased_ms, len(timeouts) // keys.ID_BYTES, len(counted) // _PROFILE_COUNT.itemsize)
-        found.append(head + timeouts + counted + held if held else b"")
+        found.append(head + timeouts + counted + held)
     return found
 
 

@@ -78,6 +78,12 @@ class AnyCommand(AnyOrder):
         for job in self.node.create(2, every_ms=every_ms, due_ms=first_ms, **as_profile(options)):
             self.series[job] = (first_ms, every_ms)
 
+    @rule(count=st.integers(1, 3), ago_ms=st.sampled_from([0, 5_000]), jitter_ms=st.sampled_from([0, 9_000]))
+    def create_and_fire(self, count: int, ago_ms: int, jitter_ms: int) -> None:
+        command = create_command(count, due_ms=self.node.now_ms - ago_ms, jitter_ms=jitter_ms, start_deadline_ms=3_000)
+        command.fire_below = 5
+        self.node.do(command)
+
     @rule(options=POLICIES, max_runs=st.integers(1, 3))
     def create_short_series(self, options: dict[str, object], max_runs: int) -> None:
         first_ms = self.node.now_ms + 500

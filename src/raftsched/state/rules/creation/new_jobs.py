@@ -1,4 +1,4 @@
-"""Writes validated new jobs, and adds them to the due index.
+"""Writes validated new jobs, and stages them for the due index.
 
 Profiles (job settings) and schedules are interned first: each distinct value is stored once, and job rows refer to it
 by id.

@@ -28,7 +28,7 @@ def ended(context: ApplyContext, batch: ExecutionBatch, status: ExecutionState, 
 
 def succeed(context: ApplyContext, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
     """Writes the executions as SUCCEEDED, with their stored results if there are any, and notifies the listeners."""
-    succeeded = batch.changed(status=ExecutionState.SUCCEEDED)
+    succeeded = batch.changed(status=int(ExecutionState.SUCCEEDED))
     context.executions.write(succeeded, results)
     event_counters.succeeded(context, succeeded)
     ended(context, succeeded, ExecutionState.SUCCEEDED)

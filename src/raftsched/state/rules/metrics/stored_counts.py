@@ -37,11 +37,10 @@ def apply_changes(context: ApplyContext) -> None:
 
     Call at the end of an entry, before `context.feed.append` stores the events and clears them from memory.
     """
+    writer, table = context.writer, context.tables.stored_counts
     for change in context.feed.changes:
         match change.type:
-            case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if context.writer.has_rows(
-                context.tables.stored_counts, WATCHED
-            ):
+            case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if writer.has_rows(table, WATCHED):
                 for packed_job in _find(context, WATCHED, change.executions.packed_jobs()):
                     update_job(context, packed_job, has_succeeded=True)
             case event_pb2.EVENT_TYPE_JOB_DELETED:

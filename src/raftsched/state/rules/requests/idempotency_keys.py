@@ -18,7 +18,7 @@ from raftsched.store.environment import View
 FINGERPRINT_BYTES = 16
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Known:
     """The fingerprint of the first request under a key, and the ids of the jobs that it created."""
 
@@ -64,7 +64,8 @@ def remember_each(context: ApplyContext, own: Sequence[bytes], requests: Sequenc
     now_ms = context.now_ms
     values = [one.pack(now_ms) for one in requests]
     context.writer.put_many(context.tables.idempotency, own, values)
-    context.writer.put_same(context.tables.idempotency, [keys.idempotency_time(now_ms, key) for key in own], b"")
+    prefix = keys.idempotency_time(now_ms, b"")
+    context.writer.put_same(context.tables.idempotency, [prefix + key for key in own], b"")
 
 
 def first_used_ms(view: View, namespace: str, key: str) -> int | None:
