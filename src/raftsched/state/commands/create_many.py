@@ -108,6 +108,8 @@ class _Creation:
 
     def create(self, requests: Sequence[_Request]) -> None:
         """Finishes requests whose ids all differ."""
+        if self.results:
+            self._context.flush()
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
         for one in requests if known else ():
             if one.key in known:
@@ -156,7 +158,6 @@ class _Creation:
             if (record := audit_pb2.AuditRecord.FromString(audited)).action:
                 context.use_tokens(1)
                 audit.record_creates(context, record, new_jobs, results, has_schedule=has_schedule)
-        context.flush()
 
 
 def _may_conflict(one: _Request) -> bool:

@@ -58,12 +58,16 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if len(taken.retries):
         # The retries go first: a job that fires singly may cancel one, and would look for it in the due index.
         make_retries_ready(context, taken.retries)
-    if len(taken.jobs) and (put_back := _fire_jobs(context, taken.jobs, taken.due_ms)) is not None:
-        count -= put_back
-        # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
-        # budget, and those with further missed ticks to run.
-        due_ms = context.due.next_due_ms(shards)
-        more |= due_ms is not None and due_ms <= context.now_ms
+    if len(taken.jobs):
+        with context.prefetcher.batch("job_heads", taken.jobs):
+            heads = JobHeads(context.writer, taken.jobs)
+        context.prefetcher.for_later("payloads", taken.jobs[heads.records["payload_bytes"] > 0])
+        if (put_back := _fire_jobs(context, heads, taken.due_ms)) is not None:
+            count -= put_back
+            # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
+            # budget, and those with further missed ticks to run.
+            due_ms = context.due.next_due_ms(shards)
+            more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
     is_light = count >= LIGHT_FROM and written <= LIGHT_ROWS * count
     return Fired(count, more, is_light=is_light, only_retries=not len(taken.jobs))
@@ -86,8 +90,10 @@ def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fi
     if (taken := context.due.take_new(context.now_ms, most)) is None:
         limit = min(len(jobs.due_ms) + _OLDER_FIRED_BY_CREATE, most)
         apply_fire(context, command_pb2.Fire(shards=range(keys.SHARDS), limit=limit))
-    elif taken[0].size:
-        _fire_jobs(context, *taken)
+        return
+    ids, due_ms = taken
+    if ids.size:
+        _fire_jobs(context, JobHeads(context.writer, ids), due_ms)
 
 
 def checked_shards(command: command_pb2.Fire) -> list[int]:
@@ -102,11 +108,8 @@ def checked_shards(command: command_pb2.Fire) -> list[int]:
     return shards
 
 
-def _fire_jobs(context: ApplyContext, jobs: Ints, due_ms: Ints) -> int | None:
+def _fire_jobs(context: ApplyContext, heads: JobHeads, due_ms: Ints) -> int | None:
     """Fires jobs that have left the due index. If any had to fire singly, returns how many of those were put back."""
-    with context.prefetcher.batch("job_heads", jobs):
-        heads = JobHeads(context.writer, jobs)
-    context.prefetcher.for_later("payloads", jobs[heads.records["payload_bytes"] > 0])
     if True in (heads.records["state"] != rows.JOB_WAITING).tobytes():
         raise ImpossibleState("a job is in the due index although its state is not WAITING")
     plan = FirePlan(context, heads, due_ms)

@@ -88,8 +88,9 @@ class ReadyBlocks:
         """Stores records of one queue, and returns the handle of their ready block."""
         if (handle := self._join_recent(suspicion, queue, records, ready_ms)) is not None:
             return handle
-        cursor = self._writer.cursor(self._table)
-        number = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
+        number = 0
+        if self._blocks and (cursor := self._writer.cursor(self._table)).last():
+            number = keys.unpack_id(cursor.key()) + 1
         while number & _HANDLE_MASK in self._blocks:
             number += 1
         head = ReadyBlockHead(number, ready_ms, len(records) // SPARSE, suspicion)

@@ -104,9 +104,9 @@ class ReadyQueue:
         for queue in queues:
             own = records.compress(records["queue"] == queue) if len(queues) > 1 else records
             handles.append(self._blocks.append(self.suspicion, queue, own, since_ms or self._stats.clock.now_ms))
-            self._count(queue, len(own))
+            self._count(queue, own.size)
             if since_ms is None:
-                self._stats.count(Flow.READY, queue, len(own))
+                self._stats.count(Flow.READY, queue, own.size)
         if len(queues) > 1:
             self._enter(records, arrays.ints(handles)[arrays.ints(queues).searchsorted(columns["queue"])])
         elif queues:
@@ -171,7 +171,7 @@ class ReadyQueue:
 
     def _split(self, records: Records) -> tuple[Records, Records, Mask | None]:
         """Returns the records for the lanes, those for the key queues, and the mask of the latter if there are any."""
-        if not np.count_nonzero(has_key := records["concurrency_key"] != 0):
+        if True not in (has_key := records["concurrency_key"] != 0).tobytes():
             return records, records[:0], None
         return records.compress(~has_key), records.compress(has_key), has_key
 

@@ -48,7 +48,8 @@ class ExecutionCache:
         if self._records.size > KEPT_SLOTS and self._records.size > backlog * _OVERSIZED:
             self._records.resize(KEPT_SLOTS)
         if not backlog:
-            self._newest_when_idle = newest
+            self._newest_when_idle, self._id_spread = newest, 0
+            return
         # Executions collide if their ids lie further apart than there are slots, and fair leases leave old ones behind.
         self._id_spread = max(backlog, min(newest - self._newest_when_idle, _MOST_SPREAD * backlog))
         self._grow(self._id_spread)
