@@ -33,7 +33,9 @@ def one_at_a_time(members: Members, wanted: Ints, slots_per_lease: int) -> list[
 
 @pytest.mark.parametrize("slots_per_lease", [WHOLE, WHOLE // 3])
 @pytest.mark.parametrize("longest_time", [1, 1_000, 1 << 60])
-def test_a_division_gives_each_execution_to_the_best_claim(slots_per_lease: int, longest_time: int) -> None:
+def test_a_division_gives_each_execution_to_the_best_claim(
+    slots_per_lease: int, longest_time: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     rng = random.Random(longest_time)
 
     def drawn(count: int, *choices: int) -> Ints:
@@ -53,7 +55,10 @@ def test_a_division_gives_each_execution_to_the_best_claim(slots_per_lease: int,
             may_be_long=drawn(size, 0, 1) > 0,
         )
         wanted = drawn(4, 0, 1, 5, 60)
-        assert rule.divide(members, wanted, slots_per_lease).tolist() == one_at_a_time(members, wanted, slots_per_lease)
+        expected = one_at_a_time(members, wanted, slots_per_lease)
+        for few_bids in (0, 10_000):
+            monkeypatch.setattr(rule, "_FEW_BIDS", few_bids)
+            assert rule.divide(members, wanted, slots_per_lease).tolist() == expected
 
 
 @pytest.mark.parametrize("count", [1, 2, 500])

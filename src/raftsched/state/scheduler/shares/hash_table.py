@@ -21,6 +21,7 @@ class HashTable:
     """
 
     def __init__(self, columns: int) -> None:
+        self._key_space = arrays.ints([])
         self._rebuild(arrays.ints([0]), np.zeros((1, columns), np.int64))
 
     def __len__(self) -> int:
@@ -66,8 +67,12 @@ class HashTable:
 
     def _rebuild(self, keys: Ints, rows: Ints, spare: int = 0) -> None:
         capacity = 1 << (3 * len(keys) // 2 + spare).bit_length()
-        self._key_space, self._row_space = np.empty(capacity, np.int64), np.empty((capacity, rows.shape[1]), np.int64)
-        self._buckets = np.zeros(capacity * _BUCKETS_PER_ROW, np.int32)
+        # The first write to new memory is slow, so the old memory is reused if it has the right size.
+        if capacity != len(self._key_space):
+            self._key_space = np.empty(capacity, np.int64)
+            self._row_space = np.empty((capacity, rows.shape[1]), np.int64)
+            self._buckets = np.empty(capacity * _BUCKETS_PER_ROW, np.int32)
+        self._buckets.fill(0)
         self._mask = len(self._buckets) - 1
         self._collided: dict[int, int] = {}
         self._resize(len(keys))

@@ -11,6 +11,8 @@ from raftsched.store.arrays import Ints, Mask
 WHOLE = 1 << 10
 # The members together make this many further bids at first, which costs less than ranking all bids a second time.
 _SPARE_BIDS = 512
+# If no more bids than this are possible, all are made at once.
+_FEW_BIDS = 2 * _SPARE_BIDS
 _KEY_BITS = 62
 _NEVER = 1 << _KEY_BITS
 
@@ -54,6 +56,8 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
         return most
     shares = _shares(members, starts, wanted, slots_per_lease)
     may_prefetch = ~members.may_be_long & (members.running * WHOLE < shares) & (slots_per_lease < WHOLE)
+    if np.add.reduce(all_bids := most * is_open) <= _FEW_BIDS:
+        return most - all_bids + _winners(members, shares, may_prefetch, all_bids, wanted)
     per_weight = 2 * WHOLE * wanted // np.add.reduceat(members.weight, starts)
     bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2 + _SPARE_BIDS // len(most))
     counts = np.where(is_open, bids, most)
