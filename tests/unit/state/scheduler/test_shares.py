@@ -255,3 +255,12 @@ def test_a_batch_with_a_tenant_for_each_job_delays_no_other_handler_if_its_jobs_
     (worker := Worker(node, 4)).run(200)
     add_backlog(node, "tick", 1, 100, handler="other")
     assert "tick" in worker.run(100)
+
+
+def test_late_acknowledgements_do_not_make_short_jobs_too_long_for_a_prefetch(node: Node) -> None:
+    node.create(40, tenants="ab")
+    node.fire()
+    leased = node.lease(session := Worker(node, 4).session, 4)
+    node.advance(3_000)
+    node.ack(leased.token, leased.executions, node.now_ms - 2_000, node.now_ms - 1_900)
+    assert len(node.lease_many([command_pb2.LeaseShare(session=session, limit=12, prefetch=8)])[0].jobs) == 12

@@ -38,6 +38,9 @@ from raftsched.store.writer import Writer
 PER_MS = 45_360
 # An execution counts as at most this long, which keeps all sums within 64 bits.
 LONGEST_MS = 6 * HOUR_MS
+# A slot counts as held for at most this long beyond the run time. Otherwise a node that is behind would make all
+# executions look too long for a prefetch, and the smaller leases would keep it behind.
+_MOST_OVERHEAD_MS = 250
 # Earlier executions weigh at most this much in a new COST.
 _MOST_SAMPLES = 3
 # Beyond this many accounts, the quarter that was charged longest ago is removed.
@@ -226,6 +229,7 @@ class Accounts:
                 continue
             used_ms, is_running = now_ms - ended["leased_ms"], _is_running(ended)
             if run_ms is not None and resource == Resource.WORKER_POOL:
+                used_ms = np.minimum(used_ms, run_ms + _MOST_OVERHEAD_MS)
                 used_ms = np.where(self.pools.prefetches(ended["session"]), run_ms, used_ms)
             has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
             used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
