@@ -14,6 +14,7 @@ from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
+from raftsched.state.scheduler.shares.accounts import Granted
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions import journals
@@ -63,8 +64,7 @@ class Grants:
         """Grants each execution of one selection to the recipient at its position in `owners`."""
         context, blocks = self._context, _blocks_for(recipients, self.size)
         lease_blocks.count_new(context, blocks, taken.first("suspicion"))
-        sessions = [one.session for one in recipients]
-        context.accounts.note_granted(arrays.ints(sessions)[owners], taken["profile"], sessions)
+        context.accounts.note_granted(Granted(taken, [one.session for one in recipients], owners))
         self._taken.append(taken)
         self._block_of.append(owners + len(self._blocks))
         self._blocks += blocks
@@ -95,12 +95,12 @@ class Grants:
             return
         context, blocks = self._context, self._blocks
         taken, block_of = ExecutionBatch.joined(self._taken), np.concatenate(self._block_of)
-        sessions, tokens, _ = zip(*blocks, strict=True)
+        sessions, tokens = np.array([(one.session, one.token) for one in blocks], np.int64).T
         leased = taken.changed(
             status=ExecutionState.LEASED,
             attempt=taken["failures"] + 1,
-            session=arrays.ints(sessions)[block_of],
-            token=arrays.ints(tokens)[block_of],
+            session=sessions[block_of],
+            token=tokens[block_of],
             leased_ms=context.now_ms,
             started_ms=0,
             ended_ms=0,
@@ -137,14 +137,14 @@ def results_of(
 ) -> list[Leased]:
     """Returns what the proposer sends to the workers. `taken` has the records before the lease, block after block."""
     event_counters.leased(context, taken)
-    columns = taken.ids, taken["job"], taken["scheduled_for_ms"], taken["profile"]
-    ids, jobs, scheduled_for_ms, profiles = (tuple(column.tolist()) for column in columns)
+    columns = taken.ids, taken["job"], taken["scheduled_for_ms"], (profile_ids := taken["profile"])
+    ids, jobs, scheduled_for_ms, profiles = map(tuple, map(np.ndarray.tolist, columns))
     attempts = (taken["failures"] + 1).tolist()
-    settings, tenants = context.catalog.worker_settings(taken["profile"])
-    payloads = _payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else ()
+    settings, tenants = context.catalog.worker_settings(profile_ids)
+    payloads = _payloads(context, taken) if True in (taken.payload_bytes != 0).tobytes() else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
-    profile_columns = context.catalog.columns(taken["profile"])
+    profile_columns = context.catalog.columns(profile_ids)
     kinds = {*map(_is_exclusive, profile_columns.counts)}
     exclusive = profile_columns.each(_is_exclusive).tolist() if len(kinds) > 1 else [*kinds] * len(ids)
     lengths = _journal_lengths(context, ids)

@@ -68,6 +68,14 @@ class Measured(NamedTuple):
     fitting: int
 
 
+class _Offer(NamedTuple):
+    """What a selection chooses from. An ejected worker is offered only some of its queues and handlers."""
+
+    ready: ReadyQueue
+    queues: Sequence[int]
+    handlers: HandlerSet
+
+
 def apply_leases(
     context: ApplyContext, commands: Sequence[command_pb2.LeaseMany], own: Sequence[bool]
 ) -> list[LeasedMany]:
@@ -125,8 +133,6 @@ class _Leasing:
         self._moves_retries, self._leaves_retries = command.moves_retries, command.leaves_retries
         # How many more executions the command may lease.
         self._left = MAX_EXECUTIONS
-        # While an ejected worker is served, these replace the command's queues and the session's handlers.
-        self._narrowed: tuple[list[int], HandlerSet] | None = None
         # Whether any execution has needed a check, which may have ended it.
         self.has_checked = False
         self.served: set[int] = set()
@@ -140,6 +146,7 @@ class _Leasing:
         for buckets in context.limits.buckets:
             if buckets.empty:
                 context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
+        # The budget begins after the refills, which have a bound of their own.
         self._budget, suspects = Budget(context.writer), context.suspects
         if ejected := context.outliers.ejections.by_session:
             for at in [at for at, session in sessions.items() if session in ejected]:
@@ -149,12 +156,12 @@ class _Leasing:
                 self._store_own()
                 for ready, max_size in sources(context, session):
                     if ready is not context.ready and at not in self.served:
-                        self._serve([at], ready, max_size)
+                        self._serve([at], _Offer(ready, self._queues, self._handlers_of(session)), max_size)
             sessions = {
                 at: one for at, one in sessions.items() if at not in self.served and not suspects.runs_alone(one)
             }
-        for _, alike in grouped([*map(self._handlers_of, sessions.values())], [*sessions]):
-            self._serve(alike, context.ready, MAX_EXECUTIONS)
+        for handlers, alike in grouped([*map(self._handlers_of, sessions.values())], [*sessions]):
+            self._serve(alike, _Offer(context.ready, self._queues, handlers), MAX_EXECUTIONS)
 
     def _serve_ejected(self, at: int, session: int) -> None:
         """Grants the probe or fill that the share asks for if it is due, or else work of the worker's other pools."""
@@ -169,11 +176,9 @@ class _Leasing:
                 if taken and (taken := self._startable(taken)):
                     self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
-            self._narrowed = [ids[queue] for queue in queues], left
             for ready, max_size in sources(context, session):
                 if at not in self.served:
-                    self._serve([at], ready, max_size)
-        self._narrowed = None
+                    self._serve([at], _Offer(ready, [ids[queue] for queue in queues], left), max_size)
 
     def _fitting(self, at: int, found: ExecutionBatch) -> int:
         """Returns how many of these executions, from the first on, one share can take."""
@@ -184,15 +189,15 @@ class _Leasing:
         handlers = self._context.worker_groups.handlers_of(session)
         return self._context.occupancy.narrow(session, handlers, self._pooling) if self._pooling else handlers
 
-    def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int) -> None:
+    def _serve(self, positions: Sequence[int], offer: _Offer, max_size: int) -> None:
         """Makes one selection for shares whose sessions have the same handlers."""
         self._store_own()
-        context, shares = self._context, [self._shares[at] for at in positions]
-        limit = min(sum(share.limit for share in shares), max_size, self._left)
+        context, ready, shares = self._context, offer.ready, [self._shares[at] for at in positions]
+        limit = min(sum([share.limit for share in shares]), max_size, self._left)
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
         # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
         # execution would otherwise cost a whole command.
-        while not self._budget.is_spent and (chosen := self._take(ready, shares, limit)):
+        while not self._budget.is_spent and (chosen := self._take(offer, shares, limit)):
             selection, (found, progress, _, _), owners = chosen
             if (taken := self._startable(found)) is not found:
                 ready.limits_eased(list(selection.allowance.spent))
@@ -201,18 +206,18 @@ class _Leasing:
             if ready.suspicion & BORROWS and taken:
                 # The selection has throttled the limits that it has used up, but they do not bind the next borrower.
                 ready.limits_eased(list(selection.allowance.spent))
-                taken = _fetch(context, [one for one in taken.ids.tolist() if borrowing.confirm(context, one)])
+                confirmed = [one for one in taken.ids.tolist() if borrowing.confirm(context, one)]
+                taken = _fetch(context, arrays.ints(confirmed))
             if taken:
                 self._grant(taken, arrays.ints(positions)[owners], progress)
                 return
             context.writer.written_rows += _SELECTION_ROWS
 
     def _take(
-        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int
+        self, offer: _Offer, shares: Sequence[command_pb2.LeaseShare], limit: int
     ) -> tuple[Selection, Measured, Ints] | None:
         """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
-        context = self._context
-        queues, handlers = self._narrowed or (self._queues, self._handlers_of(shares[0].session))
+        context, (ready, queues, handlers) = self._context, offer
 
         def allocated(ids: Ints) -> tuple[Measured, Ints]:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
@@ -250,7 +255,7 @@ class _Leasing:
     ) -> tuple[Ints, list[int]]:
         """Returns the changed `owners`, and the positions of the retries that are left to other commands."""
         found = measured.found
-        if not self._moves_retries or not np.count_nonzero(found["failures"]):
+        if not self._moves_retries or True not in (found.records["failures"] != 0).tobytes():
             return owners, []
         failed_on = np.where(found["failures"] > 0, found["session"], 0)
         owners, stuck = move_retries(shares, owners, measured.sizes, failed_on)
@@ -282,7 +287,7 @@ class _Leasing:
         for one in recipients if self._pooling == command_pb2.POOLING_POOLED else ():
             context.occupancy.note_pooled(one.session, one.token, one.size)
         self.served.update(positions)
-        self._left -= len(owners)
+        self._left -= owners.size
 
     def _store_own(self) -> None:
         """Call it before a further selection. Within a command, each selection is stored before the next is made."""
@@ -305,7 +310,7 @@ def _bounded(context: ApplyContext, share: command_pb2.LeaseShare) -> command_pb
 
 def _separate_large(context: ApplyContext, ready: ReadyQueue, selection: Selection, found: ExecutionBatch) -> bool:
     """Returns whether the selection has large payloads. If so, undoes it, and moves those out of the worker's way."""
-    if not np.count_nonzero(is_large := found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES):
+    if True not in (is_large := found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES).tobytes():
         return False
     large = found.where(is_large)
     ready.put_back(selection, _fetch(context, selection.ids_by_turn())["profile"])
@@ -363,9 +368,9 @@ def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     return checks
 
 
-def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
-    found = context.executions.read_ready(arrays.ints(selected))
-    if np.count_nonzero(is_in(found, LEASE)) < found.ids.size:
+def _fetch(context: ApplyContext, selected: Ints) -> ExecutionBatch:
+    found = context.executions.read_ready(selected)
+    if False in is_in(found, LEASE).tobytes():
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 
@@ -377,7 +382,7 @@ def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: i
         counts = arrays.ints(upstreams.count_each(context, found))
         fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
         sizes = sizes + upstreams.BYTES_EACH * counts
-    if payload_bytes_limit:
+    if payload_bytes_limit and np.add.reduce(sizes) > payload_bytes_limit:
         fitting = min(fitting, _count_within(payload_bytes_limit, sizes))
     if progress := notes.progress_of(context, ids) if ids else {}:
         reported = [*map(progress.get, ids)]

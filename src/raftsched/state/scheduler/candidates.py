@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
 from itertools import chain, compress
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 
 import numpy as np
 
@@ -25,6 +25,7 @@ from raftsched.store import arrays
 
 # A window has this many more tenants than the priority gets slots.
 SPARE_TENANTS = 128
+_LANES: Callable[[TenantQueue], dict[int, Entries]] = attrgetter("lanes")
 _FIRST_ENTRY = itemgetter(slice(ENTRY_BYTES))
 
 
@@ -53,7 +54,8 @@ class Window:
             self._throttle_handlers()
         # The lane groups that this lease skips, and those in which a tenant's lane may have a limit of its own.
         self._barred = foreign | ready.throttled_groups
-        self._paced = [one for one in ready.groups.values() if one.handler_id in allowance.paced_handlers]
+        paced = allowance.paced_handlers
+        self._paced = [one for one in ready.groups.values() if one.handler_id in paced] if paced else []
         # The window begins after `_start`, and has been searched up to `_position`. `_left` is explained in `cursors`.
         self._left = cursors.get(USED, 0)
         self._start = self._position = cursors[LAST] if self._left else -1
@@ -104,7 +106,7 @@ class Window:
     def _add(self, queues: list[TenantQueue]) -> int:
         """Adds those of the tenants that can give an execution, and returns their number."""
         may_be_blocked = self._allowance.has_default or self._allowance.limited or self._barred
-        lanes = [*map(self._open_lanes, queues)] if may_be_blocked else [queue.lanes for queue in queues]
+        lanes = [*map(self._open_lanes if may_be_blocked else _LANES, queues)]
         self.tenants += (added := [*compress(queues, lanes)])
         self.lanes += filter(None, lanes)
         return len(added)

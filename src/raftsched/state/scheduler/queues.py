@@ -4,11 +4,11 @@ Commands update them as they are applied, so the API can read them without a sca
 the core thread.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 from raftsched.model import levels
-from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.scheduler.limits import Limits
@@ -197,7 +197,10 @@ class Queues:
 
     def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:
         """Adds events to their queues' rates. Executions are counted by *traits*, settings that include the queue."""
-        for queue, count in sums([traits.queue for traits in found], found.values()).items():
+        by_queue: defaultdict[int, int] = defaultdict(int)
+        for traits, count in found.items():
+            by_queue[traits.queue] += count
+        for queue, count in by_queue.items():
             self.count(flow, queue, count)
 
     def forget(self, names: Iterable[str]) -> None:

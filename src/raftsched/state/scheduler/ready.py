@@ -101,8 +101,9 @@ class ReadyQueue:
         columns = self._catalog.columns(profiles)
         records, queues = self._records_of(ids, columns), sorted({traits.queue for traits in columns.counts})
         handles = []
+        positions = dict(arrays.positions_by_value(columns["queue"])) if len(queues) > 1 else {}
         for queue in queues:
-            own = records.compress(records["queue"] == queue) if len(queues) > 1 else records
+            own = records.take(positions[queue]) if positions else records
             handles.append(self._blocks.append(self.suspicion, queue, own, since_ms or self._stats.clock.now_ms))
             self._count(queue, own.size)
             if since_ms is None:

@@ -8,7 +8,6 @@ import numpy as np
 from raftsched.state.scheduler.cursors import Scope
 from raftsched.state.scheduler.lanes import ENTRY
 from raftsched.state.scheduler.limits import Allowance
-from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
 
 
@@ -42,7 +41,7 @@ class Selection:
         return np.frombuffer(b"".join(self.parts.values()), ENTRY)
 
     def ids_by_turn(self) -> Ints:
-        return arrays.ints(self.entries()["execution"])
+        return self.entries()["execution"].astype(np.int64)
 
     def ids(self) -> Ints:
         """Returns the ids in lease order: by queue, the highest priority first, and the oldest first within each."""

@@ -87,9 +87,10 @@ class Selector:
                     place = self._place(queue, rank, foreign := ready.foreign_groups(self._handlers))
                     cursors = self._selection.cursors.get(place) or source.cursors.get(*place)
                     wait = partial(source.wait, queue, self._allowance)
-                    found.append(Window(rank, ready, foreign, cursors, self._allowance, wait))
-                    found[-1].extend_to(1)
-        return [window for window in found if window.tenants]
+                    (window := Window(rank, ready, foreign, cursors, self._allowance, wait)).extend_to(1)
+                    if window.tenants:
+                        found.append(window)
+        return found
 
     def _place(self, queue: int, rank: int, foreign: set[LaneGroup]) -> tuple[Scope, bytes]:
         """Returns the scope and the worker group of a window's cursors."""

@@ -50,21 +50,22 @@ def store(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLea
     """Writes blocks, each with a deadline for each of its run timeouts. Their parts must cover `leased` in order."""
     writer, tables, now_ms = context.writer, context.tables, context.now_ms
     columns = context.catalog.columns(profiles := leased["profile"])
-    distinct = {traits.run_timeout_ms for traits in columns.counts}
-    if len(distinct) == 1 or len(blocks) == 1:
-        timeouts = [sorted(distinct - {0})] * len(blocks)
+    counts, count = columns.counts, len(blocks)
+    distinct = {traits.run_timeout_ms for traits in counts}
+    if count == 1 or len(distinct) == 1:
+        timeouts = [sorted(distinct - {0})] * count
     else:
         each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
     sizes = [part.stop - part.start for _, _, part in blocks]
-    positions = arrays.id_range(0, len(blocks)).repeat(sizes)
+    positions = arrays.id_range(0, count).repeat(sizes)
     packed = lease_rows.pack_each(now_ms, timeouts, positions, leased.ids, profiles)
     for (session, token, _), row, timeouts_ms in zip(blocks, packed, timeouts, strict=True):
         writer.put(tables.leases, keys.lease(session, token), row)
         for timeout_ms in timeouts_ms:
             key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, token)
             writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
-    context.queues.count_block(Flow.LEASED, columns.counts)
+    context.queues.count_block(Flow.LEASED, counts)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:

@@ -51,11 +51,12 @@ QUIET_MS = 10_000
 _SPARSE = 4
 
 
-class _Granted(NamedTuple):
-    """Leased executions, as the fields that decide their accounts."""
+class Granted(NamedTuple):
+    """Executions that are being leased, each to the session at its position in `owners`."""
 
-    sessions: Ints
-    profiles: Ints
+    taken: ExecutionBatch
+    sessions: list[int]
+    owners: Ints
 
 
 class Accounts:
@@ -96,8 +97,8 @@ class Accounts:
         # Counting goes on without accounts until this many more executions have ended, which pays for the last recount.
         self._counts_for = 0
         # The leases that are not stored yet: those that `_held` includes, and the others with their worker pools.
-        self._granted: list[_Granted] = []
-        self._uncounted: list[_Granted] = []
+        self._granted: list[Granted] = []
+        self._uncounted: list[Granted] = []
         self._uncounted_pools: set[int] = set()
 
     def start(self) -> None:
@@ -136,9 +137,10 @@ class Accounts:
         self._granted += self._uncounted
         self._uncounted, self._uncounted_pools = [], set()
 
-    def _hold_granted(self, resources: set[Resource], granted: list[_Granted]) -> None:
+    def _hold_granted(self, resources: set[Resource], granted: list[Granted]) -> None:
         for resource in resources if granted else ():
-            self.hold(self._paths_of(resource, *map(np.concatenate, zip(*granted, strict=True))), 1)
+            sessions = np.concatenate([arrays.ints(one.sessions)[one.owners] for one in granted])
+            self.hold(self._paths_of(resource, sessions, np.concatenate([one.taken["profile"] for one in granted])), 1)
 
     def held(self, keys: Ints) -> Ints:
         """Returns two columns: the leased executions under each key, and the RUNNING ones."""
@@ -191,10 +193,10 @@ class Accounts:
 
     # --- for the start and the end of executions ---
 
-    def note_granted(self, sessions: Ints, profiles: Ints, distinct_sessions: Iterable[int]) -> None:
+    def note_granted(self, granted: Granted) -> None:
         """Counts new leases. Call `note_stored` once they are stored, and before any execution starts or ends."""
-        self._uncounted.append(_Granted(sessions, profiles))
-        self._uncounted_pools |= self.pools.of_sessions(distinct_sessions)
+        self._uncounted.append(granted)
+        self._uncounted_pools |= self.pools.of_sessions(granted.sessions)
 
     def note_stored(self) -> None:
         self._count_granted()
@@ -218,7 +220,7 @@ class Accounts:
         """Corrects the charges of executions that are about to leave their lease blocks.
 
         `run_ms` has the run times that their workers reported. Without a report, only RUNNING executions have used any
-        time. An execution has held its slot for the whole lease, unless its worker prefetches.
+        time. Unless its worker prefetches, an execution has also held its slot for the round trips around its run.
         """
         if not self._counted:
             return

@@ -29,7 +29,7 @@ class HashTable:
 
     def find(self, keys: Ints) -> Ints:
         """Returns the position of each key. Positions are valid until a key is removed."""
-        positions = self._buckets[keys & self._mask].astype(np.int64)
+        positions: Ints = self._buckets[keys & self._mask].astype(np.int64)
         if (collided := (positions == _COLLIDED).nonzero()[0]).size:
             positions[collided] = [*map(self._collided.get, keys[collided].tolist(), repeat(0))]
         positions *= self.keys[positions] == keys

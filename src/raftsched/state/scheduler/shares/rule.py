@@ -52,16 +52,16 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
     most = np.minimum(members.supply, wanted[members.parent])
     starts = arrays.run_starts(members.parent)
     is_open = (np.add.reduceat(most, starts) > wanted)[members.parent]
-    if not np.count_nonzero(is_open):
+    if True not in is_open.tobytes():
         return most
     shares = _shares(members, starts, wanted, slots_per_lease)
     may_prefetch = ~members.may_be_long & (members.running * WHOLE < shares) & (slots_per_lease < WHOLE)
     if np.add.reduce(all_bids := most * is_open) <= _FEW_BIDS:
-        return most - all_bids + _winners(members, shares, may_prefetch, all_bids, wanted)
+        return np.where(is_open, _winners(members, shares, may_prefetch, all_bids, wanted), most)
     per_weight = 2 * WHOLE * wanted // np.add.reduceat(members.weight, starts)
     bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2 + _SPARE_BIDS // len(most))
     counts = np.where(is_open, bids, most)
-    while np.count_nonzero(is_open):
+    while True in is_open.tobytes():
         counts = np.where(is_open, _winners(members, shares, may_prefetch, counts * is_open, wanted), counts)
         # A bid that has lost cannot win against more bids, and parents without new bids are settled.
         wants_more = (counts == bids) & (bids < most)
@@ -92,7 +92,7 @@ def _winners(members: Members, shares: Ints, may_prefetch: Mask, bids: Ints, wan
     # all stay in the stage of the fraction.
     whole, parent = shares // WHOLE, members.parent[owner]
     held = np.minimum(members.held[owner] + number, np.where(may_prefetch, whole, _NEVER)[owner])
-    stage = held // members.weight[owner] if np.count_nonzero(members.weight > 1) else held
+    stage = held // members.weight[owner] if True in (members.weight > 1).tobytes() else held
     stage = stage + (held >= whole[owner]) + (held >= np.where(may_prefetch, _NEVER, -(-shares // WHOLE))[owner])
     keys = _combined(parent * (stage.max() + 1) + stage, members.used[owner] + number * members.step[owner])
     return arrays.ints(np.bincount(owner[_is_among_lowest(keys, parent, wanted)], minlength=len(bids)))
