@@ -241,7 +241,8 @@ class Machine:
             apply_membership(self._context, decoded.membership)
             announce.record_fulfilled(self._context, self._context.index << TOKEN_POSITION_BITS)
         # No leader builds an entry this large. Excess commands are ignored, because they would lack a unique token.
-        self._context.state.unintelligible += max(0, len(decoded.commands) - MAX_COMMANDS)
+        if excess := decoded.commands[MAX_COMMANDS:]:
+            self._context.state.unintelligible += len(excess)
         return decoded.commands[:MAX_COMMANDS]
 
     def _apply_in_turn(self, commands: Sequence[bytes | merging.Merged], token: int, effects: Effects) -> None:

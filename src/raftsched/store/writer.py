@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Protocol, Self, cast
 
@@ -85,6 +85,11 @@ class Writer:
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         return LargeValueCursor(self._store.write.cursor(table)).get_part(key, start, stop)
 
+    def get_starts(self, table: lmdb._Database, wanted: Iterable[bytes], size_bytes: int) -> list[bytes | None]:
+        """Returns the first bytes of each value, with None for a missing key."""
+        cursor = LargeValueCursor(self._store.write.cursor(table))
+        return [cursor.part(0, size_bytes) if cursor.set_key(key) else None for key in wanted]
+
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
         return self.cursor(table).getmulti(wanted)
@@ -140,7 +145,7 @@ class Writer:
         known = self._known_prefixes[table]
         if table in self._written or prefix not in known:
             cursor = self._store.write.cursor(table)
-            known[prefix] = cursor.set_range(prefix) and cursor.key().startswith(prefix)
+            known[prefix] = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
         return known[prefix]
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
@@ -224,6 +229,13 @@ class Writer:
             self._written[table].append(key)
             self.written_rows += 1
         return deleted
+
+    def delete_each(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
+        """Like calling `delete` for each key, with the same digest."""
+        deleted = [*filter(partial(self._store.write.delete, db=table), keys)]
+        self._hash.update((self._tags[table] + b"-").join([b"", *deleted]))
+        self._written[table] += deleted
+        self.written_rows += len(deleted)
 
     def delete_many(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Deletes rows that must exist. Raises ImpossibleState if one does not."""

@@ -174,10 +174,8 @@ class Catalog(ProfileCache):
         """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""
         entries, tables = self._writer.entries, self._tables
         # Each name has two rows.
-        counts = (
-            max(entries(tables.profiles), entries(tables.interned) // 2),
-            entries(tables.schedules) if schedules else 0,
-        )
+        most_stored = max(entries(tables.profiles), entries(tables.interned) // 2)
+        counts = most_stored, entries(tables.schedules) if schedules else 0
         newest = self._state.profiles, self._state.schedules
         if max(*counts, *newest) < MOST_INTERNED:
             return

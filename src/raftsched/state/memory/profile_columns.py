@@ -97,9 +97,11 @@ class ProfileColumns:
         self._records = records
         self._table = table
         self._settings = records["settings"].astype(np.int64)
-        # The cached result of `counts`, and the position in `SettingsTable.traits` of each of its keys.
-        self._counts: Mapping[Traits, int] | None = None
-        self._traits_numbers: list[int] = []
+        by_number = _counts_in_order(table.columns["traits"].values[self._settings])
+        # The position in `SettingsTable.traits` of each key of `counts`.
+        self._traits_numbers = [*by_number]
+        # The distinct traits in order of first appearance, each with its number of items.
+        self.counts: Mapping[Traits, int] = {table.traits[number]: by_number[number] for number in by_number}
 
     def __len__(self) -> int:
         return len(self._records)
@@ -108,15 +110,6 @@ class ProfileColumns:
         shared = self._table.columns
         found: Ints = shared[field].values[self._settings] if field in shared else self._records[field].astype(np.int64)
         return found
-
-    @property
-    def counts(self) -> Mapping[Traits, int]:
-        """The distinct traits in order of first appearance, each with its number of items."""
-        if self._counts is None:
-            by_number = _counts_in_order(self["traits"])
-            self._traits_numbers = [*by_number]
-            self._counts = {self._table.traits[number]: count for number, count in by_number.items()}
-        return self._counts
 
     def take(self, positions: Ints) -> "ProfileColumns":
         return ProfileColumns(self._records.take(positions), self._table)

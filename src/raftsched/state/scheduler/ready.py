@@ -149,7 +149,8 @@ class ReadyQueue:
 
     def flush(self) -> None:
         """Carries out `add_each` and `remove` as batches. Raises ImpossibleState if one to remove is absent."""
-        self._remove_leaving()
+        if self._leaving:
+            self._remove_leaving()
         if self._arriving:
             arriving, self._arriving = self._arriving, {}
             self.add(arrays.ints(list(arriving)), arrays.ints(list(arriving.values())))

@@ -129,7 +129,9 @@ class ExecutionBatch:
         return self._with(self.ids[positions], self.records.take(positions))
 
     def part(self, start: int, stop: int) -> "ExecutionBatch":
-        return self if stop - start == self.ids.size else self._with(self.ids[start:stop], self.records[start:stop])
+        return (
+            self if not start and stop >= self.ids.size else self._with(self.ids[start:stop], self.records[start:stop])
+        )
 
     def _with(self, ids: Ints, records: Records) -> "ExecutionBatch":
         """Returns a batch of some of these executions."""
@@ -145,7 +147,7 @@ class ExecutionBatch:
 
     def changed(self, *, tails: Mapping[int, bytes] | None = None, **fields: Ints | int) -> "ExecutionBatch":
         """Returns the executions with these fields replaced, each by an array or by one value for all."""
-        records = self.records.view(OPAQUE_RECORD).copy().view(RECORD)
+        records = np.frombuffer(bytearray(self.records.tobytes()), RECORD)
         for field, values in fields.items():
             records[field] = values
         return ExecutionBatch(self.ids, records, self.tails if tails is None else tails)

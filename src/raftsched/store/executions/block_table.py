@@ -10,7 +10,9 @@ execution's old record becomes garbage only at that checkpoint. Invariant: no en
 garbage, because the blocks that the log points to were all written after the last checkpoint.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import compress
+from operator import attrgetter, not_
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, keys
@@ -31,6 +33,8 @@ BLOCK_COST, BYTES_PER_RECORD = 64, 512
 # So much of a large row is on its first page.
 _FIRST_PAGE_BYTES = 4_080
 _CACHED_BLOCKS = 24
+# Freeing blocks may wait for the disk at each, and can be preempted only after this many.
+_BLOCKS_AT_ONCE = 32
 # The size of the writer's cache for single rows, and what a block takes in it beyond its bytes.
 _ROW_CACHE_BYTES, _OBJECT_BYTES = 16 << 20, 1_024
 
@@ -85,6 +89,9 @@ class BlockReader:
 
     def results(self, number: int, block: ExecutionBlock) -> list[bytes]:
         """Returns the stored result, or its Reference, of each of the block's executions."""
+        if len(block.value) < _FIRST_PAGE_BYTES:
+            # `_records_part` has read all of it.
+            return block.results(block.value)
         return block.results(self._between(number, block, 0, block.size_bytes))
 
     def _between(self, number: int, block: ExecutionBlock, start: int, stop: int) -> bytes:
@@ -105,11 +112,11 @@ class BlockWriter(BlockReader):
         self._writer = writer
         self._pointers = pointers
         self._table, self._references = writer.tables.execution_blocks, writer.tables.block_references
-        # The highest number in the table, or 0 if it is empty. `_put_row` and `delete` keep it current.
+        # The highest number in the table, or 0 if it is empty. `_put_row` and `_delete_rows` keep it current.
         self.newest = self._find_newest()
         # Until a backlog is in the execution cache, a fair lease reads one row each from about as many blocks as there
         # are tenants, and the next lease reads the same blocks. This caches those without errors. Invariant: `_put_row`
-        # and `delete` drop the block they change.
+        # and `_delete_rows` drop the block they change.
         self._row_cache: dict[int, ExecutionBlock] = {}
         # The bytes that have entered that cache since it was last emptied.
         self._row_cache_bytes = 0
@@ -157,12 +164,26 @@ class BlockWriter(BlockReader):
         self.newest = max(self.newest, number)
 
     def delete(self, number: int, block: ExecutionBlock) -> None:
-        key = keys.pack_id(number)
-        self._writer.delete(self._references, key)
-        self._writer.delete(self._table, key)
-        self._row_cache.pop(number, None)
+        self._writer.delete(self._references, keys.pack_id(number))
+        self._delete_rows([number])
         self._delete_errors(block)
-        if number == self.newest:
+
+    def delete_all(self, by_number: Mapping[int, ExecutionBlock]) -> None:
+        """Like calling `delete` for each block."""
+        has_garbage = any(self._writer.get_each(self._references, map(keys.pack_id, by_number)))
+        if has_garbage or any(map(attrgetter("errors_reference"), by_number.values())):
+            for number, block in by_number.items():
+                self.delete(number, block)
+        else:
+            self._delete_rows([*by_number])
+
+    def _delete_rows(self, numbers: Sequence[int]) -> None:
+        if not numbers:
+            return
+        self._writer.delete_each(self._table, [*map(keys.pack_id, numbers)])
+        for number in filter(self._row_cache.__contains__, numbers):
+            del self._row_cache[number]
+        if self.newest in numbers:
             self.newest = self._find_newest()
 
     def _delete_errors(self, block: ExecutionBlock) -> None:
@@ -184,17 +205,35 @@ class BlockWriter(BlockReader):
     def unreference(self, dropped: Ints) -> None:
         """Turns the records of these former pointers into garbage."""
         counts = arrays.counts_by_value(dropped >> STATUS_BITS)
-        block_keys = list(map(keys.pack_id, counts))
+        numbers = [*counts]
+        for start in range(0, len(numbers), _BLOCKS_AT_ONCE):
+            self._unreference(numbers[start : start + _BLOCKS_AT_ONCE], counts)
+
+    def _unreference(self, numbers: Sequence[int], counts: Mapping[int, int]) -> None:
+        block_keys = [*map(keys.pack_id, numbers)]
         references = self._writer.get_each(self._references, block_keys)
-        for (number, count), key, stored in zip(counts.items(), block_keys, references, strict=True):
-            if stored and keys.unpack_id(stored) > count:
-                self._writer.put(self._references, key, keys.pack_id(keys.unpack_id(stored) - count))
-                continue
-            block = self.get(number)
-            if stored or block.count == count:
-                self.delete(number, block)
+        without_garbage = [*compress(block_keys, map(not_, references))]
+        found = self._writer.get_starts(self._table, without_garbage, blocks.HEADER_BYTES)
+        headers = dict(zip(without_garbage, found, strict=True))
+        # The digest depends on the order of writes, so these are deleted before any other write.
+        emptied: list[int] = []
+        for number, key, stored in zip(numbers, block_keys, references, strict=True):
+            if stored:
+                live, has_other_rows = keys.unpack_id(stored), True
+            elif header := headers[key]:
+                live, has_other_rows = blocks.summary(header)
             else:
-                self._writer.put(self._references, key, keys.pack_id(block.count - count))
+                raise StoreCorrupt(f"block {number} of the executions is missing")
+            if live == counts[number] and not has_other_rows:
+                emptied.append(number)
+                continue
+            self._delete_rows(emptied)
+            emptied = []
+            if live > counts[number]:
+                self._writer.put(self._references, key, keys.pack_id(live - counts[number]))
+            else:
+                self.delete(number, self.get(number))
+        self._delete_rows(emptied)
 
     def live_positions(self, number: int, block: ExecutionBlock) -> Sequence[int]:
         """Returns the positions of the records that are not garbage."""

@@ -40,6 +40,7 @@ _FOLDED = 16
 _NONE_VARY = bytes(-(-_WIDTH // 8))
 # The number of executions, the bitmap of the varying bytes, the number of tails, and the size of their errors.
 _HEADER = struct.Struct(f">H{len(_NONE_VARY)}sHI")
+HEADER_BYTES = _HEADER.size
 _RESULT_END = np.dtype(">u4")
 _IS_REFERENCE = 1 << 31
 _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
@@ -48,7 +49,7 @@ _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
 def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
     """Splits executions into the parts that each become an execution block. Yields each with its packed errors."""
     for first in range(0, batch.ids.size, MOST_EXECUTIONS):
-        whole = batch.part(first, min(first + MOST_EXECUTIONS, batch.ids.size))
+        whole = batch.part(first, first + MOST_EXECUTIONS)
         errors = pack_errors(whole) if whole.tails else b""
         if not errors or len(errors) <= ENOUGH_ERRORS_BYTES:
             yield whole, errors
@@ -98,6 +99,12 @@ def pack_errors(batch: ExecutionBatch) -> bytes:
     if not (tails := batch.tails):
         return b""
     return similar_texts.pack([tail[_EXTRA_BYTES:].decode() for tail in id_columns.picked(tails, sorted(tails))])
+
+
+def summary(header: bytes) -> tuple[int, bool]:
+    """Returns a block's number of executions, and whether its errors lie apart."""
+    executions, _, _, errors_size = _HEADER.unpack(header)
+    return executions, errors_size >= _IS_REFERENCE
 
 
 def bytes_before_results(start: bytes) -> int:

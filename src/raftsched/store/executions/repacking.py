@@ -112,8 +112,7 @@ class Repacker:
         # Executions from all over a backlog would each dirty a page of pointers, which costs more than it saves.
         if len(merger.sources) <= 1 or len(arrays.distinct(batch.ids // PAGE_IDS)) > len(merger.sources):
             return
-        for number, block in merger.sources.items():
-            self._blocks.delete(number, block)
+        self._blocks.delete_all(merger.sources)
         number, order = max(merger.sources), batch.ids.argsort(kind="stable")
         batch, results = batch.take(order), [merger.results[at] for at in order.tolist()]
         self._blocks.put(number, batch, results, blocks.pack_errors(batch))
