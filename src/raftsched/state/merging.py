@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.errors import FATAL, RaftschedError
 from raftsched.state.commands.create_many import MAX_REQUESTS
-from raftsched.state.commands.lease import apply_leases
+from raftsched.state.commands.joined_leases import apply_joined
 from raftsched.state.commands.table import Apply
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, Renewed, Result
@@ -134,7 +134,7 @@ def apply_merged(merged: Merged, apply: Apply, context: ApplyContext) -> Sequenc
     # The first command's proposer counts the metrics of all.
     context.trace, context.caller, context.is_own = "", merged.commands[0].audit.caller, own[0]
     if merged.operation == "lease_many":
-        return apply_leases(context, operations, own)
+        return apply_joined(context, merged.commands)
     joined = type(operations[0])()
     for operation in operations:
         joined.MergeFrom(operation)

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -12,7 +12,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2 as commands
 from raftsched.state import merging
 from raftsched.state.commands.create_many import request_of
-from raftsched.state.results import CreatedEach, Rejected, Result
+from raftsched.state.results import CreatedEach, LeasedMany, Rejected, Result
 from raftsched.store import id_columns, keys, rows
 from tests.soak import seeds
 from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, Node, ack_command, create_command, wrapped
@@ -91,7 +91,9 @@ def drawn_round(node: Node, chance: random.Random, leases: Sequence[tuple[int, i
         create.key += names[0]
         yield commands.CreateMany(requests=[request_of(wrapped(create))])
     yield commands.Fire(shards=ALL_SHARDS, limit=100)
-    yield commands.LeaseMany(queues=[QUEUE], shares=[commands.LeaseShare(session=chance.randint(1, 4), limit=3)])
+    # Equal bounds would let the nodes share a selection, which allocates differently. The last test covers that.
+    shares = [commands.LeaseShare(session=chance.randint(1, 4), limit=3)]
+    yield commands.LeaseMany(queues=[QUEUE], shares=shares, payload_bytes_limit=chance.randrange(1, 1 << 30))
 
 
 def comparable(result: Result) -> object:
@@ -143,3 +145,37 @@ def test_merged_commands_have_the_outcome_of_applying_them_in_turn(node: Node, t
             assert replica.machine.digest == node.machine.digest
     assert merged >= {"ack", "renew", "create_many", "lease_many"}
     node.check()
+
+
+@pytest.mark.parametrize("seed", seeds(2, 40))
+def test_each_node_gets_its_own_part_of_a_shared_selection(tmp_path: Path, seed: int) -> None:
+    chance = random.Random(seed)
+    with ExitStack() as stack:
+        nodes = [Node(tmp_path / str(number), node_id=number) for number in (1, 2, 3)]
+        for node in nodes:
+            stack.enter_context(closing(node.machine))
+            node.create(500, tenants=["a", "b", "c"])
+            node.fire()
+            sessions = [node.open_session() for _ in range(6)]
+        held, executions, tokens = dict.fromkeys(sessions, 0), list[int](), list[int]()
+        for _ in range(15):
+            asked = {origin: commands.LeaseMany(queues=[QUEUE]) for origin in chance.sample((1, 2, 3), 3)}
+            for many in asked.values():
+                for session in chance.sample(sessions, 2):
+                    limit = chance.randrange(4)
+                    many.shares.add(session=session, limit=limit, most_leased=chance.choice((0, held[session] + limit)))
+            entry = entry_of(nodes[0], [proposed(nodes[0], *one) for one in asked.items()])
+            for origin, many in asked.items():
+                ((_, result),) = nodes[origin - 1].apply(entry).results
+                assert isinstance(result, LeasedMany)
+                expected = {}
+                for at, share in enumerate(many.shares):
+                    if (count := min(share.limit, (share.most_leased or 500) - held[share.session])) > 0:
+                        expected[at] = share.session, count
+                        held[share.session] += count
+                assert {at: (one.session, len(one.executions)) for at, one in result.leases.items()} == expected
+                executions += [one for leased in result.leases.values() for one in leased.executions]
+                tokens += [leased.token for leased in result.leases.values()]
+        assert (len(set(executions)), tokens) == (sum(held.values()), sorted(set(tokens)))
+        assert len({node.machine.digest for node in nodes}) == 1
+        nodes[0].check()

@@ -77,18 +77,18 @@ class _Offer(NamedTuple):
 
 
 def apply_leases(
-    context: ApplyContext, commands: Sequence[command_pb2.LeaseMany], own: Sequence[bool]
+    context: ApplyContext, commands: Sequence[command_pb2.LeaseMany], own: Sequence[range]
 ) -> list[LeasedMany]:
     """Leases a lease block for each share whose session is open, as far as executions are ready.
 
-    Returns a result for each command. It is empty unless this node has proposed the command, as `own` says, because the
-    proposer alone sends the blocks to the workers.
+    Returns a result for each command. It has only the shares that this node has proposed, whose positions are in `own`,
+    because the proposer alone sends the blocks to the workers.
 
     `context.token` must be the first command's token. Afterwards it is the last token that the last command has used.
     """
     grants, results = Grants(context), list[LeasedMany]()
     leasing = None
-    for command, is_own in zip(commands, own, strict=True):
+    for command, own_shares in zip(commands, own, strict=True):
         if leasing:
             # Suspects are offered by the stored leases, and an ended execution may have made others ready.
             if leasing.has_checked or context.suspects or grants.size >= MAX_EXECUTIONS:
@@ -96,8 +96,8 @@ def apply_leases(
                 context.flush()
             grants.charge_limits()
             context.token += 1
-        context.is_own = is_own
-        leasing = _Leasing(context, command, grants)
+        context.is_own = 0 in own_shares
+        leasing = _Leasing(context, command, grants, own_shares)
         leasing.serve_all()
         context.use_tokens(max(0, len(leasing.served) - 1))
         results.append(LeasedMany(leasing.leases))
@@ -106,7 +106,7 @@ def apply_leases(
 
 
 def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
-    return apply_leases(context, [command], [context.is_own])[0]
+    return apply_leases(context, [command], [range(MAX_EXECUTIONS * context.is_own)])[0]
 
 
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
@@ -122,8 +122,8 @@ class _Leasing:
     blocks on the proposer once `grants` has stored them, and stays empty on the other nodes.
     """
 
-    def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany, grants: Grants) -> None:
-        self._context, self._grants = context, grants
+    def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany, grants: Grants, own: range) -> None:
+        self._context, self._grants, self._own = context, grants, own
         shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
         self._shares = [_bounded(context, share) if share.most_leased else share for share in shares]
         self._tokens = count(context.token)
@@ -278,9 +278,9 @@ class _Leasing:
     def _grant(self, taken: ExecutionBatch, owners: Ints, progress: Mapping[int, ProgressRow]) -> None:
         """Leases each execution to the share at its position in `owners`."""
         context, (served, sizes) = self._context, arrays.value_counts(owners)
-        leases, positions = self.leases if context.is_own else None, served.tolist()
+        positions = served.tolist()
         recipients = [
-            Recipient(self._shares[at].session, next(self._tokens), size, leases, at)
+            Recipient(self._shares[at].session, next(self._tokens), size, self.leases if at in self._own else None, at)
             for at, size in zip(positions, sizes.tolist(), strict=True)
         ]
         self._grants.add(taken, recipients, served.searchsorted(owners), progress)
