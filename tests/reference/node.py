@@ -26,6 +26,7 @@ from raftsched.cli.main import main
 from raftsched.client import SyncClient, sync
 from raftsched.client.transport import channels
 from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop, tick_loop
+from raftsched.dispatch.pacing import Pacing
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
@@ -86,7 +87,12 @@ class Node(LocalCore):
             background=InlineBackground(),
         )
         self._fire = fire_loop.FireLoop(
-            node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
+            node_id=1,
+            machine=self.machine,
+            submit=self._propose,
+            clock=self,
+            pacing=Pacing(),
+            served_queues=self.machine.served_queues,
         )
         self._ticks = tick_loop.TickLoop(machine=self.machine, submit=self._propose, clock=self, on_result=lambda: None)
         gate = CoreGate(self)

@@ -8,7 +8,7 @@ executions that it asks for.
 * Which node fires each shard: `leader_duties`.
 * Serving the workers: `rounds`, with `merging` for their reports, `lease_planner` and `lease_pace` for their leases.
 * Which worker gets an execution: `placement`.
-* How often workers should send, and whether the node is overloaded: `load`.
+* How often workers should send, and how large batches are: `pacing`. Whether the node is overloaded: `load`.
 * The workers' connections, on the event loop: `worker_stream`, `worker_messages`, `worker_hub`.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,
   `bulk_loop`.

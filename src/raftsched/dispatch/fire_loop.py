@@ -9,11 +9,12 @@ The loop runs on the core thread. It sleeps until the next due time, or until an
 from collections.abc import Callable, Collection
 
 from raftsched.dispatch.fire_ahead import FireAhead
+from raftsched.dispatch.pacing import Pacing
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Result
 
-# The most rows for one Fire: enough to batch well, and few enough that the entry applies in about 10 ms.
+# The most rows for one Fire. Fewer are fired if this many have taken too long (pacing.py).
 FIRE_LIMIT = 2_000
 # The limit after a Fire that needed few writes for each job (`Fired.is_light`). This many such jobs take no longer to
 # apply, and more of them share the fixed cost of an entry and of each array operation.
@@ -66,7 +67,9 @@ class FireLoop:
         submit: Submit,
         clock: Clock,
         served_queues: Callable[[], Collection[str]],
+        pacing: Pacing,
     ) -> None:
+        self._pacing = pacing
         self._node_id = node_id
         self._machine = machine
         self._submit = submit
@@ -129,7 +132,10 @@ class FireLoop:
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
         self._in_flight = True
-        fire = command_pb2.Fire(shards=self._shards, limit=LIGHT_FIRE_LIMIT if self._was_light else FIRE_LIMIT)
+        most = LIGHT_FIRE_LIMIT if self._was_light else FIRE_LIMIT
+        fire = command_pb2.Fire(
+            shards=self._shards, limit=self._pacing.fires.fitting(self._pacing.batch_s(now_s), most)
+        )
         self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, self._on_result)
         return None
 
@@ -150,6 +156,7 @@ class FireLoop:
         self._in_flight = False
         self._read_at_index = -1
         self._retry_wait_ms = range(0)
+        self._pacing.fires.note(result.count if isinstance(result, Fired) else 0, self._pacing.entry_s)
         self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S

@@ -50,7 +50,6 @@ RETRIES_AT_ONCE, _RETRY_WITHIN_S = 4, 2.0
 _GUESS_GROWTH, _LEAST_GUESS = 4, 16
 # How often each stream's group is checked against its session's handlers, which commands of other nodes can change.
 REVIEW_EVERY_S = 1.0
-_REMEMBERED_TOKENS = 10_000
 
 
 @dataclass(slots=True)
@@ -105,10 +104,6 @@ class LeasePlanner:
         self._is_stopped = False
         # The size of each lease that an open stream is sending in fragments.
         self._sending_bytes: dict[Stream, int] = {}
-        # The tokens of the latest leases that are not exclusive (`Leased.is_exclusive`).
-        self.unhurried_tokens: OrderedDict[int, None] = OrderedDict()
-        # When the latest exclusive lease was granted.
-        self.exclusive_s = -math.inf
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
         # When the streams were last reviewed.
@@ -116,9 +111,9 @@ class LeasePlanner:
         # The time since which every plan has had to leave out streams for which executions were ready.
         self._full_since_s = math.inf
         # How many executions the latest plan was likely to get, and how many it has got.
-        self._likely = self._granted = 0
-        # Set by `plan`: since when any of its streams, and one that uses exchanges, has waited for a place in a round.
-        self.awaited_since_s = self.paced_since_s = math.inf
+        self._likely = self.granted = 0
+        # Set by `plan`: since when any of its streams has waited for a place in a round.
+        self.awaited_since_s = math.inf
         # Also set by `plan`: when to plan again even if nothing changes.
         self.due_s = math.inf
 
@@ -310,22 +305,26 @@ class LeasePlanner:
             command.set_slots.sessions.add(session=one.session, slots=one.slots, is_lower_bound=not one.states_slots)
         return [Proposal(command, len(streams), on_result)]
 
-    def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
-        """Returns the next round's leases. The groups are served round-robin, which matters under a common limit."""
+    def plan(self, limit: int = LEASE_LIMIT, unpaced_limit: int = LEASE_LIMIT, slowdown: float = 1.0) -> list[Proposal]:
+        """Returns the next round's leases. The groups are served round-robin, which matters under a common limit.
+
+        The arguments come from pacing.py.
+        """
         self.due_s = math.inf
         if self._is_stopped:
             return []
-        self.awaited_since_s = self.paced_since_s = now_s = self._clock.monotonic()
+        self.awaited_since_s = now_s = self._clock.monotonic()
         self._plans += 1
         self._review(now_s)
         self._find_silent(now_s)
         self._placement.planned.clear()
+        self._placement.tokens_per_lease = slowdown
         proposals: list[Proposal] = []
         asked: list[Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
-        room, retries = _Room(LEASE_LIMIT, unpaced_limit), 0
-        if 2 * self._granted < self._likely:
+        room, retries = _Room(limit, unpaced_limit), 0
+        if 2 * self.granted < self._likely:
             # The streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
         groups = self._awake_groups()
@@ -354,7 +353,7 @@ class LeasePlanner:
             may_prefetch = wanted > LEASE_LIMIT or not (has_rival or division.has_rivals)
             if shares := self._choose(group, division, wanted, room, may_prefetch=may_prefetch):
                 likely = min(wanted, sum(shares.values()))
-                self._note_waits(group, [*shares])
+                self._note_waits(group, shares)
                 proposals += self._commands(group, shares, likely, division)
                 asked.append(group)
                 room.total -= likely
@@ -365,7 +364,7 @@ class LeasePlanner:
                 self.due_s = min(self.due_s, now_s + EMPTY_WAIT_S)
         if self._machine.ejections:
             self._plan_ejected(groups, proposals, claimed, now_s)
-        self._likely, self._granted = LEASE_LIMIT - room.total, 0
+        self._likely, self.granted = limit - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
         self._to_fire = 0
@@ -448,10 +447,9 @@ class LeasePlanner:
             for queue in filter(machine.ready_by_queue.get, group.queues)
         )
 
-    def _note_waits(self, group: Group, streams: Sequence[Stream]) -> None:
-        self.awaited_since_s = min(self.awaited_since_s, max(group.available[streams[0]], self._full_since_s))
-        if paced := next((stream for stream in streams if stream.uses_exchanges), None):
-            self.paced_since_s = min(self.paced_since_s, max(group.available[paced], self._full_since_s))
+    def _note_waits(self, group: Group, streams: Iterable[Stream]) -> None:
+        since_s = min(map(group.available.__getitem__, streams))
+        self.awaited_since_s = min(self.awaited_since_s, max(since_s, self._full_since_s))
 
     def _awake_groups(self) -> list[Group]:
         for queue in self._machine.take_filled_queues():
@@ -593,7 +591,7 @@ class LeasePlanner:
             group.leases_in_wait += 1
         else:
             group.emptied_s = self._clock.monotonic()
-        self._granted += (granted := sum(len(leased.executions) for leased in leases.values()))
+        self.granted += (granted := sum(len(leased.executions) for leased in leases.values()))
         basis = granted if granted < likely else max(granted, group.guess)
         group.guess = max(_LEAST_GUESS, min(_GUESS_GROWTH * basis, sys.maxsize))
         group.admitted = max(granted, 1) if self._has_throttled(group) else 0
@@ -614,19 +612,10 @@ class LeasePlanner:
                 if whole is not stream:
                     whole.granted += len(leased.executions)
                 whole.had_large = has_large_payload(leased)
-                self._note_lease(leased)
                 stream.on_leased(leased)
             self._place(whole)
             self._update_availability(whole)
         self.release(undelivered)
-
-    def _note_lease(self, leased: Leased) -> None:
-        if leased.is_exclusive:
-            self.exclusive_s = self._clock.monotonic()
-            return
-        self.unhurried_tokens[leased.token] = None
-        if len(self.unhurried_tokens) > _REMEMBERED_TOKENS:
-            self.unhurried_tokens.popitem(last=False)
 
     def release(self, undelivered: Sequence[Leased]) -> None:
         """Releases leases that reached no worker. If the command is lost, the workers' heartbeats end them later."""

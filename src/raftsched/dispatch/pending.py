@@ -3,8 +3,8 @@
 Every command is idempotent, so a command without a result is simply proposed again, under the same request number,
 until its deadline. It runs on the core thread.
 
-A command waits in Raft's queue behind all earlier ones, even if it renews a session. So the *bulky* commands of callers
-and workers take turns in a window, which all other commands pass by.
+A command waits in Raft's queue behind the earlier ones of its urgency, even if it renews a session. So the *bulky*
+commands of callers and workers, which have many bytes, take turns in a window that all other commands pass by.
 """
 
 import heapq
@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
+from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Rejected, Result
 
 # Each waiter keeps a serialized command, so this bounds memory. Further commands fail with TooManyRequests.
@@ -32,9 +33,11 @@ BULKY_WINDOW_BYTES = 4 << 20
 MAX_DEFERRED_BYTES = 48 << 20
 # A command waits for the window for at most this part of its timeout. The rest is for its commit.
 _DEFERRED_FRACTION = 0.5
+# A sender waits for a single create, whereas batches may arrive faster than a slow node applies them.
+_URGENCY = {"create_many": Urgency.URGENT, "create_jobs": Urgency.BULK, "intern_profiles": Urgency.BULK}
 
 OnResult = Callable[[Result], None]
-Propose = Callable[[bytes, int], None]
+Propose = Callable[[bytes, int, Urgency], None]
 
 
 @dataclass(slots=True)
@@ -47,6 +50,7 @@ class _Waiter:
 
     data: bytes
     ops: int
+    urgency: Urgency
     on_result: OnResult
     deadline_s: float
     retry_s: float
@@ -114,7 +118,8 @@ class PendingTable:
         self._next_request += 1
         command.origin = self._node_id
         command.request = request
-        waiter = _Waiter(command.SerializeToString(), ops, on_result, now_s + timeout_s, now_s, False)
+        urgency = _URGENCY.get(command.WhichOneof("op") or "", Urgency.ORDINARY)
+        waiter = _Waiter(command.SerializeToString(), ops, urgency, on_result, now_s + timeout_s, now_s, False)
         self._waiters[request] = waiter
         if not may_defer or len(waiter.data) <= BULKY_BYTES:
             self._try_propose(request, waiter, now_s)
@@ -199,7 +204,7 @@ class PendingTable:
 
     def _try_propose(self, request: int, waiter: _Waiter, now_s: float) -> None:
         try:
-            self._propose(waiter.data, waiter.ops)
+            self._propose(waiter.data, waiter.ops, waiter.urgency)
             waiter.proposed = True
             self.proposals += 1
         except RaftschedError as error:

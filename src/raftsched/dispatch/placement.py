@@ -34,8 +34,8 @@ FIRST_ABSENCE_S, _LONGEST_ABSENCE_S = 2.0, 300.0
 # A worker that has left a retry to others is no rival for this long. Otherwise they might leave the retry to it.
 _LEFT_RETRY_MS = 250
 # A lease costs much more than an execution, so a token bucket bounds how finely a node divides. Each lease takes a
-# token, and so does looking at this many rivals. While the bucket is less than half full, the node compares only a
-# sample of its own streams. While it is empty, a lease has _COARSE_SIZE executions on average.
+# token, or more on a slow node, and looking at this many rivals takes one. While the bucket is less than half full, the
+# node compares only a sample of its own streams. While it is empty, a lease has _COARSE_SIZE executions on average.
 _TOKENS_PER_S, _MOST_TOKENS = 200, 2_000
 _RIVALS_PER_TOKEN = 40
 _COARSE_SIZE = 16
@@ -97,6 +97,8 @@ class Placement:
         self.planned: dict[int, int] = {}
         # By session. `review` removes those that have ended.
         self._absences: dict[int, _Absence] = {}
+        # The node's slowdown (pacing.py). The planner sets it.
+        self.tokens_per_lease = 1.0
         self._tokens: float = _MOST_TOKENS
         self._refilled_s = now_s
 
@@ -109,7 +111,7 @@ class Placement:
         if work.most < len(offers) and not any(self._own_room(*one).occupied for one in offers.items()):
             # No worker has a lower load than an idle one. So a lone job costs the same in a fleet of any size.
             *chosen, runner_up = offers
-            self._tokens -= len(chosen)
+            self._tokens -= len(chosen) * self.tokens_per_lease
             return Division(dict.fromkeys(chosen, 1), runner_up if len(chosen) == 1 else None)
         is_busy = 2 * self._tokens < _MOST_TOKENS
         offers = _sample(chain(offers.items(), with_room), work.most) if is_busy else offers | dict(with_room)
@@ -131,7 +133,7 @@ class Placement:
             counts = self._beside_rivals(group, own, rivals, work, now_s)
         else:
             counts = self._among({one: own[one] for one in ranked}, min(work.most, LEASE_LIMIT))
-        self._tokens -= len(counts)
+        self._tokens -= len(counts) * self.tokens_per_lease
         others = (one for one in ranked if one not in counts and len(counts) == 1)
         return Division(counts, next(others, None), bool(rivals), bool(rivals) and not work.new_handlers)
 
@@ -139,7 +141,7 @@ class Placement:
         """Divides among the least-loaded streams: as many as the token bucket allows, or as the work needs."""
         streams, rooms = [*ranked], [*ranked.values()]
         needed = int(arrays.ints([room.free for room in rooms]).cumsum().searchsorted(count)) + 1
-        width = max(needed, -(-count // _COARSE_SIZE), int(self._tokens))
+        width = max(needed, -(-count // _COARSE_SIZE), int(self._tokens / self.tokens_per_lease))
         return {streams[at]: size for at, size in Counter(least_loaded(rooms[:width], count).tolist()).items()}
 
     def _beside_rivals(

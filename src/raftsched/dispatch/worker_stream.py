@@ -219,7 +219,7 @@ class WorkerStream:
         if message is None or self._known_settings is None or message.HasField("welcome"):
             return message
         envelope = worker_pb2.ServerMessage()
-        envelope.exchange.interval_ms = self._core.rounds.load.interval_ms
+        envelope.exchange.interval_ms = self._core.rounds.pacing.interval_ms
         parts = envelope.exchange.messages
         while message is not None:
             # `append` would serialize and parse the message.
@@ -677,7 +677,7 @@ class WorkerStream:
         probes = not self.uses_exchanges and now_s - self._heard_s >= _QUIET_S
         batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), size_bytes, now_s, probes=probes)
         if self.uses_exchanges or batch.wants_receipt:
-            due_ms = self._settings.started_after_ms + 2 * self._core.rounds.load.interval_ms
+            due_ms = self._settings.started_after_ms + 2 * self._core.rounds.pacing.interval_ms
             self._core.rounds.planner.await_response(self._id, due_ms / 1000 + RESPONSE_SLACK_S)
         if is_fragmented := size_bytes > SMALL_PAYLOAD_MAX_BYTES and self._uses_fragments and has_large_payload(leased):
             self._core.rounds.planner.note_sending(self._id, size_bytes)

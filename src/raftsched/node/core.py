@@ -43,8 +43,6 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The most calls taken from the inbox per iteration, so that the engine is polled even under a flood of calls.
-CALLS_PER_ITERATION = 256
 # The fraction of one CPU that a verification of the whole state and log may use.
 VERIFY_CPU_FRACTION = 0.25
 # The interval at which the core thread saves a copy of the node's status. That copy, the fallback status, is served
@@ -52,9 +50,10 @@ VERIFY_CPU_FRACTION = 0.25
 VIEW_EVERY_S = 1.0
 # While a call waits for the node's status or metrics, it checks this often whether the core thread is stalled.
 STALL_CHECK_EVERY_S = 0.25
-# After an iteration that has used this much CPU time, the core thread yields to the event loop for up to as long again.
+# After an iteration that has used this much CPU time, the core thread yields to the event loop for up to as long as
+# the iteration took. It also yields after the next one, which usually applies the creates that have waited meanwhile.
 YIELD_AFTER_S = 0.005
-LONGEST_YIELD_S = 0.1
+LONGEST_YIELD_S = 0.25
 # The event loop has caught up when one of its iterations takes less than this.
 _IDLE_LOOP_S = 0.000_05
 T = TypeVar("T")
@@ -251,7 +250,7 @@ class Core:
             # A round's command may have the later deadline of another caller.
             _resolve(future, [results.get(at) or (Rejected(OutcomeUnknown()), None) for at in range(len(commands))])
 
-        self.post_for_round(propose, is_heartbeat=False)
+        self.post(propose)
         timer = self._loop.call_later(timeout_s, expire)
         try:
             return await future
@@ -450,11 +449,7 @@ class Core:
         self._opened.set_result(None)
         failure: Exception | None = None
         try:
-            while not self._stopping:
-                began_s = time.thread_time()
-                self._iterate()
-                if (busy_s := time.thread_time() - began_s) > YIELD_AFTER_S and self._has_more_work:
-                    self._yield_to_loop(min(busy_s, LONGEST_YIELD_S))
+            self._iterate_until_stopped()
         except Exception as error:
             # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
             # it.
@@ -469,6 +464,17 @@ class Core:
         self._peers.close()
         self.call_on_loop(partial(self._loop_callbacks.core_stopped, failure))
         self._flush_to_loop()
+
+    def _iterate_until_stopped(self) -> None:
+        busy_s = 0.0
+        while not self._stopping:
+            self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
+            began_s, began_cpu_s = time.monotonic(), time.thread_time()
+            self._iterate()
+            took_s, cpu_s = time.monotonic() - began_s, time.thread_time() - began_cpu_s
+            previous_s, busy_s = busy_s, took_s if cpu_s > YIELD_AFTER_S else 0.0
+            if (busy_s or previous_s) and self._has_more_work:
+                self._yield_to_loop(min(busy_s + previous_s, LONGEST_YIELD_S))
 
     @property
     def _has_more_work(self) -> bool:
@@ -545,12 +551,9 @@ class Core:
         self._delivery_queue_version = version
 
     def _take_calls(self) -> None:
-        self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
-        try:
-            for _ in range(CALLS_PER_ITERATION):
-                self._inbox.get_nowait()()
-        except queue.Empty:
-            pass
+        """Runs the calls that are in the inbox now. Later ones wait, so that the engine is polled even in a flood."""
+        for _ in range(self._inbox.qsize()):
+            self._inbox.get_nowait()()
 
     def _resolve_commit_waiters(self) -> None:
         if not self._commit_waiters:
@@ -574,7 +577,7 @@ class Core:
             self._loop.call_soon_threadsafe(self._run_on_loop, calls, self._engine.clock.monotonic())
 
     def _run_on_loop(self, calls: list[Callable[[], None]], flushed_s: float) -> None:
-        self.rounds.load.loop_lag_s = self._engine.clock.monotonic() - flushed_s
+        self.rounds.pacing.loop_lag_s = self._engine.clock.monotonic() - flushed_s
         for call in calls:
             call()
 

@@ -65,8 +65,8 @@ LEADERLESS_TIMEOUT_S = 4.0
 # 30 requests each, the numbers of two processes of a node overlap with a probability of only 2 ** -31.
 REQUEST_BITS = 62
 # The limit on one log entry, in *operations*: a command's estimated cost, such as the number of jobs that it creates.
-# An entry of this size takes about 10 ms to apply.
-ENTRY_MAX_OPS = 4_000
+# A larger command gets an entry of its own. Senders wait for the entry that is being applied.
+ENTRY_MAX_OPS = 2_000
 
 
 class Engine:
@@ -190,6 +190,7 @@ class Engine:
             submit=self.submit,
             clock=self.clock,
             served_queues=self.machine.served_queues,
+            pacing=self.rounds.pacing,
         )
         self._duties = LeaderDuties(
             node_id=config.node_id,
@@ -351,7 +352,7 @@ class Engine:
     ) -> None:
         """Like `submit`, for a client's call: fails at once with NoQuorum after LEADERLESS_TIMEOUT_S without a leader.
 
-        A worker's command or a single create waits for the next round, and gets its timeout (`Rounds.add`).
+        A worker's command or a single create is merged with others, and may get their timeout (`Rounds.add`).
         """
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
@@ -418,6 +419,7 @@ class Engine:
     def _on_effects(self, effects: Effects) -> None:
         self._watched_index = self.machine.applied_index
         self._divergence.applied(self._watched_index, self.machine.digest)
+        self.rounds.pacing.entry_s = self.replica.entry_s
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:

@@ -52,5 +52,5 @@ def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
         credential_problems=engine.credential_status().problems,
         is_overloaded=engine.rounds.load.is_overloaded(engine.clock.monotonic()),
         worker_delay_ms=engine.rounds.delay_ms(),
-        exchange_interval_ms=engine.rounds.load.interval_ms,
+        exchange_interval_ms=engine.rounds.pacing.interval_ms,
     )

@@ -1,30 +1,58 @@
 """Buffers proposed commands until the leader puts them into a log entry, or a follower forwards them to the leader."""
 
-from collections import deque
+from collections import Counter, deque
+from collections.abc import Set
+from enum import IntEnum
+from typing import NamedTuple
 
 from raftsched.model.errors import TooManyRequests
 
+# Urgent commands share an entry with this many other operations, such as a lone job's lease and an acknowledgement.
+FEW_OPS = 2
+
+
+class Urgency(IntEnum):
+    """A command may overtake less urgent ones, and so must not depend on them. Nodes exchange these values."""
+
+    # It takes turns with the other commands, however many like it are queued.
+    BULK = 1
+    ORDINARY = 2
+    # It gets an entry of its own, ahead of the other commands.
+    URGENT = 3
+
+
+class Queued(NamedTuple):
+    command: bytes
+    # An estimate of the cost of applying it, such as the number of jobs that it creates.
+    ops: int
+    urgency: int
+    # The node that has forwarded it, or 0 for this node.
+    proposer: int
+    # The monotonic time at which it was queued, and how many commands were queued before it.
+    queued_s: float
+    number: int
+
 
 class CommandQueue:
-    """A FIFO queue of serialized commands, bounded by operations and by bytes.
+    """A queue of serialized commands, bounded by operations and by bytes. `Replica` and `Forwarding` both use it.
 
-    A command's `ops` estimates the cost of applying it, such as the number of jobs that it creates. `Replica` and
-    `Forwarding` both put and take commands.
+    Invariant: the oldest command leaves within two calls of `take_entries`, so none starves.
 
-    Invariant: `_ops` and `_bytes` are the sums over `_waiting`, and `len(self) == put_count - removed_count`.
+    Invariant: `_ops` and `_bytes` are the sums over `_waiting`. `_other_ops` has the operations that are not urgent,
+    by proposer, and no zeros.
     """
 
     def __init__(self, *, max_ops: int, max_bytes: int) -> None:
         self._max_ops = max_ops
         self._max_bytes = max_bytes
-        # Each command with its operations and the monotonic time at which it was queued.
-        self._waiting: deque[tuple[bytes, int, float]] = deque()
+        self._waiting: deque[Queued] = deque()
         self._ops = 0
+        self._other_ops: Counter[int] = Counter()
         self._bytes = 0
-        # The numbers of commands ever added and ever removed. The n-th command has left the queue once `removed_count
-        # >= n`.
+        # Whether the latest entry had a bulk command, and has left other commands waiting.
+        self._bulk_had_turn = False
+        # The number of commands ever added.
         self.put_count = 0
-        self.removed_count = 0
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -33,42 +61,61 @@ class CommandQueue:
     def ops(self) -> int:
         return self._ops
 
-    def put(self, command: bytes, ops: int, now_s: float) -> None:
+    @property
+    def proposers(self) -> Set[int]:
+        """The proposers of the commands that are not urgent."""
+        return self._other_ops.keys()
+
+    def has_removed_first(self, count: int) -> bool:
+        """Whether the first `count` commands that were ever added have all left."""
+        return not self._waiting or self._waiting[0].number >= count
+
+    def put(
+        self, command: bytes, ops: int, now_s: float, urgency: int = Urgency.ORDINARY, *, proposer: int = 0
+    ) -> None:
         """Appends a command. Raises TooManyRequests if that would exceed either bound."""
         if self._ops + ops > self._max_ops or self._bytes + len(command) > self._max_bytes:
             raise TooManyRequests()
-        self._waiting.append((command, ops, now_s))
-        self._ops += ops
-        self._bytes += len(command)
+        self._waiting.append(one := Queued(command, ops, urgency, proposer, now_s, self.put_count))
+        self._count(one, 1)
         self.put_count += 1
 
-    def take(self, max_ops: int, max_bytes: int) -> list[tuple[bytes, int]]:
-        """Removes and returns the oldest commands, each with its operations.
+    def take_entries(self, max_ops: int, max_bytes: int) -> list[list[Queued]]:
+        """Removes the commands for the next entries: urgent ones if others would delay them, and then others."""
+        overtakes = FEW_OPS < self._other_ops.total() < self._ops
+        urgent = [self.take(max_ops, max_bytes, at_least=Urgency.URGENT)] if overtakes else []
+        others = self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY) if self._bulk_had_turn else []
+        others = others or self.take(max_ops, max_bytes)
+        self._bulk_had_turn = bool(self._waiting) and any(one.urgency < Urgency.ORDINARY for one in others)
+        return [*urgent, others]
 
-        Takes as many as fit into both bounds, but at least one unless the queue is empty.
-        """
-        taken: list[tuple[bytes, int]] = []
-        ops_left, bytes_left = max_ops, max_bytes
+    def take(self, max_ops: int, max_bytes: int, *, at_least: int = 0) -> list[Queued]:
+        """Removes the oldest commands of at least this urgency that fit into both bounds. The first always fits."""
+        taken: list[Queued] = []
+        passed: list[Queued] = []
         while self._waiting:
-            command, ops, _ = self._waiting[0]
-            ops_left -= ops
-            bytes_left -= len(command)
-            if taken and (ops_left < 0 or bytes_left < 0):
+            one = self._waiting[0]
+            if one.urgency < at_least:
+                passed.append(self._waiting.popleft())
+                continue
+            max_ops, max_bytes = max_ops - one.ops, max_bytes - len(one.command)
+            if taken and (max_ops < 0 or max_bytes < 0):
                 break
-            self._drop_first()
-            taken.append((command, ops))
+            taken.append(self._waiting.popleft())
+            self._count(one, -1)
+        self._waiting.extendleft(reversed(passed))
         return taken
 
     def drop_older(self, than_s: float) -> int:
         """Drops the commands that were queued before `than_s`, and returns their number."""
         dropped = 0
-        while self._waiting and self._waiting[0][2] < than_s:
-            self._drop_first()
+        while self._waiting and self._waiting[0].queued_s < than_s:
+            self._count(self._waiting.popleft(), -1)
             dropped += 1
         return dropped
 
-    def _drop_first(self) -> None:
-        command, ops, _ = self._waiting.popleft()
-        self.removed_count += 1
-        self._ops -= ops
-        self._bytes -= len(command)
+    def _count(self, one: Queued, sign: int) -> None:
+        self._ops += sign * one.ops
+        self._bytes += sign * len(one.command)
+        if one.urgency < Urgency.URGENT and (left := self._other_ops.pop(one.proposer, 0) + sign * one.ops):
+            self._other_ops[one.proposer] = left

@@ -5,10 +5,11 @@ are committed, because a caller is waiting there.
 """
 
 import logging
+from itertools import repeat
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import TooManyRequests
-from raftsched.raft.command_queue import CommandQueue
+from raftsched.raft.command_queue import CommandQueue, Urgency
 from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
 
@@ -47,10 +48,8 @@ class Forwarding:
         # TooManyRequests.
         while len(self._queue) > 0 and self._wire.has_capacity(leader):
             taken = self._queue.take(self._config.queue_max_ops, self._config.entry_max_bytes)
-            self._wire.post_body(
-                leader,
-                forward=peer_pb2.Forward(commands=[command for command, _ in taken], ops=[ops for _, ops in taken]),
-            )
+            commands, ops, urgencies, *_ = zip(*taken, strict=True)
+            self._wire.post_body(leader, forward=peer_pb2.Forward(commands=commands, ops=ops, urgencies=urgencies))
 
     def on_forward(self, peer: int, forward: peer_pb2.Forward) -> None:
         """Queues a follower's commands.
@@ -59,9 +58,10 @@ class Forwarding:
         committed.
         """
         dropped, now_s = 0, self._clock.monotonic()
-        for command, ops in zip(forward.commands, forward.ops, strict=False):
+        urgencies = forward.urgencies or repeat(Urgency.ORDINARY)
+        for command, ops, urgency in zip(forward.commands, forward.ops, urgencies, strict=False):
             try:
-                self._queue.put(command, max(1, ops), now_s)
+                self._queue.put(command, max(1, ops), now_s, urgency, proposer=peer)
             except TooManyRequests:
                 dropped += 1
         progress = self._progress[peer]
@@ -81,5 +81,5 @@ class Forwarding:
         for progress in self._progress.values():
             if progress.awaited_command:
                 progress.awaited_index = self._log.last_index
-                if progress.awaited_command <= self._queue.removed_count:
+                if self._queue.has_removed_first(progress.awaited_command):
                     progress.awaited_command = 0

@@ -18,7 +18,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, 
 from raftsched.raft import guards, wire
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.change_requests import Done
-from raftsched.raft.command_queue import CommandQueue
+from raftsched.raft.command_queue import CommandQueue, Urgency
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
@@ -26,6 +26,7 @@ from raftsched.raft.entries import LEVEL, MEMBERSHIP, REGULAR, cause_of, to_appl
 from raftsched.raft.forwarding import Forwarding
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.leadership_transfer import LeadershipTransfer
+from raftsched.raft.linger import Linger
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_compaction import LogCompaction
 from raftsched.raft.membership import Membership
@@ -93,6 +94,8 @@ class Replica:
         self.leader_changes = self._last_led_term = 0
         # The highest commit index received from a leader. This node's log may end before it.
         self.seen_commit_index = 0
+        # How long the latest entry took to apply.
+        self.entry_s = 0.0
         # On a follower: whether the leader could commit entries, according to its last AppendEntries.
         self._leader_has_quorum = True
         # When the time slice of the entry that is being applied ends. Infinite exactly while none is being applied.
@@ -104,6 +107,7 @@ class Replica:
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
         self._queue = CommandQueue(max_ops=config.queue_max_ops, max_bytes=config.queue_max_bytes)
+        self._linger = Linger()
         self._commits = StateCommits(config, machine, clock)
 
         reconcile(log, machine)
@@ -136,7 +140,7 @@ class Replica:
 
     # --- commands -----------------------------------------------------------------------------------------------------
 
-    def propose(self, command: bytes, ops: int) -> None:
+    def propose(self, command: bytes, ops: int, urgency: Urgency = Urgency.ORDINARY) -> None:
         """Queues a serialized internal.v1.Command, which costs `ops` operations to apply. A follower forwards it.
 
         The command may be lost, so the proposer must retry. Raises TooManyRequests if the queue is full, and
@@ -146,7 +150,7 @@ class Replica:
             raise InvalidField(
                 f"{len(command)} bytes; at most {self._config.command_max_bytes} are allowed", field="command"
             )
-        self._queue.put(command, max(1, ops), self._clock.monotonic())
+        self._queue.put(command, max(1, ops), self._clock.monotonic(), urgency)
 
     def set_first_commands(self, commands: Callable[[], list[bytes]]) -> None:
         """If this node becomes the first leader of a new cluster, the log's first entry will have `commands()`."""
@@ -449,15 +453,17 @@ class Replica:
         self._background.poll()
         self._snapshots.discard_state_if_due()
         has_committed = self._replicate(now_s)
-        is_idle = not (self._apply_one() and self._can_apply())
+        has_applied = self._apply_one()
+        is_idle = not (has_applied and self._can_apply())
         self._commit_if_due(is_idle=is_idle)
         self._compaction.poll(now_s)
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
         self._transport.flush()
-        # A preemption may have consumed a wake-up that was meant for the next tick.
         may_send = has_committed and (self._progress or self._queue or self._reads.barriers)
-        return 0.0 if may_send or not is_idle or self._has_preempted else self._seconds_to_wait()
+        # Applying an entry may have ended the linger. A preemption may have consumed the next tick's wake-up.
+        may_send = may_send or (has_applied and self._queue)
+        return 0.0 if may_send or not is_idle or self._has_preempted else self._seconds_to_wait(now_s)
 
     def _replicate(self, now_s: float) -> bool:
         """Does the part of a tick that does not touch the state. Returns whether its flush has committed an entry."""
@@ -467,7 +473,7 @@ class Replica:
         self._changes.send_requests(now_s)
         self._tick_consensus(now_s)
         if self.is_leader:
-            self._propose()
+            self._propose(now_s)
             self._reads.poll(now_s)
             self._replication.send(now_s)
             self._leadership_transfer.poll(now_s, may_lead=self._elections.may_lead)
@@ -496,7 +502,7 @@ class Replica:
         self._changes.on_committed()
         return True
 
-    def _propose(self) -> None:
+    def _propose(self, now_s: float) -> None:
         """Batches queued commands into entries.
 
         Commands accumulate while the previous entry is in flight, so batches grow with the load.
@@ -506,10 +512,19 @@ class Replica:
             len(self._queue) > 0
             and self._leadership_transfer.target is None
             and log.last_index - self.commit_index < config.entries_in_flight
+            and not self._lingers(now_s)
         ):
-            taken = self._queue.take(config.entry_max_ops, config.entry_max_bytes)
-            self._append(REGULAR, command_pb2.Entry(commands=[command for command, _ in taken]))
+            first = log.last_index + 1
+            for taken in self._queue.take_entries(config.entry_max_ops, config.entry_max_bytes):
+                self._append(REGULAR, command_pb2.Entry(commands=[one.command for one in taken]))
             self._forwarding.on_appended()
+            self._linger.appended(
+                first, log.last_index, {one.proposer for one in taken if one.urgency < Urgency.URGENT}
+            )
+
+    def _lingers(self, now_s: float) -> bool:
+        has_room = 2 * self._queue.ops < self._config.entry_max_ops
+        return self._linger.holds(self._queue.proposers, self._machine.applied_index, now_s, has_room=has_room)
 
     def _append(self, kind: bytes, entry: command_pb2.Entry) -> None:
         self._consensus.append(self._journal.stamp(kind, entry))
@@ -525,6 +540,7 @@ class Replica:
             return False
         index = self._machine.applied_index + 1
         term, command, _ = self._log.entry(index)
+        began_s = self._clock.monotonic()
         self._begin_slice()
         try:
             effects = self._machine.apply_entry(index, term, to_apply(command))
@@ -538,7 +554,9 @@ class Replica:
         if command[:1] == MEMBERSHIP:
             self._roster.applied(index)
         self._recovery.on_applied(command)
-        self._commits.applied(self._clock.monotonic())
+        self._commits.applied(now_s := self._clock.monotonic())
+        self.entry_s = now_s - began_s
+        self._linger.applied(index, self._queue.proposers, self.entry_s, now_s)
         self._on_effects(effects)
         return True
 
@@ -573,10 +591,12 @@ class Replica:
             self._preemption_error = error
         self._begin_slice()
 
-    def _seconds_to_wait(self) -> float:
+    def _seconds_to_wait(self, ticked_s: float) -> float:
         now_s = self._clock.monotonic()
         due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
         due_s = min(due_s, self._recovery.due_s, self._compaction.due_s)
+        if self._queue and self._linger.until_s > ticked_s:
+            due_s = min(due_s, self._linger.until_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._leadership_transfer.target is not None:
             # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is
@@ -589,6 +609,7 @@ class Replica:
     def _on_role_changed(self, was_leader: bool) -> None:
         self._replication.sync_members()
         self._elections.on_role_changed()
+        self._linger = Linger()
         if was_leader:
             self._leadership_transfer.on_leadership_lost()
             self._changes.on_leadership_lost()

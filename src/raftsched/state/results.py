@@ -210,8 +210,6 @@ class Leased:
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
-    # Whether one of the executions may have a job key or an overlap rule, and so may exclude other runs.
-    is_exclusive: bool = True
     # The length of each journal that has entries, by execution id. None if the cluster keeps no journals.
     journal_entries: Mapping[int, int] | None = field(default=None, compare=False)
 

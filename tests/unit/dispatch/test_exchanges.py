@@ -24,7 +24,7 @@ async def test_the_responses_of_a_round_share_a_message_if_the_worker_understand
     setup.core.submitted.resolve(Acknowledged([]))
     setup.core.submitted.resolve(Renewed([]))
     setup.core.loop_submitted.resolve(Leased(7, 9, [1], [1], [0], [1], [1]))
-    setup.core.rounds.load.interval_ms = 40
+    setup.core.rounds.pacing.interval_ms = 40
     setup.hub.session_ended(7, "over")
     assert (await setup.stream.next_message()).welcome.uses_exchanges == uses_exchanges
     sent = []

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.dispatch.fire_ahead import LOOK_BACK_MS, PASS_EVERY_S
 from raftsched.dispatch.fire_loop import BEHIND_MS, FireLoop
+from raftsched.dispatch.pacing import Pacing
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
@@ -55,6 +56,7 @@ class LoopedMachine:
             machine=node.machine,
             submit=self._submit,
             clock=self.clock,
+            pacing=Pacing(),
             served_queues=node.machine.served_queues,
         )
 

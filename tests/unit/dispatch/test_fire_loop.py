@@ -10,6 +10,7 @@ from raftsched.dispatch.fire_loop import (
     READY_ENOUGH_SHARED,
     FireLoop,
 )
+from raftsched.dispatch.pacing import SMALLEST_BATCH, Pacing
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected
@@ -18,7 +19,9 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 def make(views: Views, *served: str) -> tuple[FireLoop, Submitted, ManualClock]:
     submitted, clock = Submitted(), ManualClock()
-    loop = FireLoop(node_id=1, machine=views, submit=submitted, clock=clock, served_queues=lambda: served)
+    loop = FireLoop(
+        node_id=1, machine=views, submit=submitted, clock=clock, pacing=Pacing(), served_queues=lambda: served
+    )
     return loop, submitted, clock
 
 
@@ -203,3 +206,12 @@ def test_fires_are_larger_while_they_are_light_and_more_is_due() -> None:
         submitted.resolve(Fired(2_000, more, is_light))
         loop.poll()
     assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 2_000, 2_000]
+
+
+def test_slow_fires_shrink() -> None:
+    loop, submitted, _ = make(Views(due_ms=0), "default")
+    loop.poll()
+    loop._pacing.entry_s = 10.0
+    submitted.resolve(Fired(2_000, more=True, is_light=True))
+    loop.poll()
+    assert [command.fire.limit for command in submitted.commands] == [2_000, SMALLEST_BATCH]

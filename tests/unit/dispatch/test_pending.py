@@ -14,7 +14,7 @@ class Proposer:
         self.proposed: list[command_pb2.Command] = []
         self.full = False
 
-    def __call__(self, data: bytes, _ops: int) -> None:
+    def __call__(self, data: bytes, _ops: int, _urgency: int) -> None:
         if self.full:
             raise TooManyRequests()
         self.proposed.append(command_pb2.Command.FromString(data))
@@ -117,7 +117,7 @@ def test_a_stopping_node_fails_proposed_commands_with_an_unknown_outcome(table: 
 
 
 def test_a_command_that_the_replica_will_never_take_is_rejected_with_its_error() -> None:
-    def refuse(_data: bytes, _ops: int) -> None:
+    def refuse(_data: bytes, _ops: int, _urgency: int) -> None:
         raise InvalidField("is too large", field="command")
 
     table = PendingTable(node_id=1, first_request=1, propose=refuse)
@@ -138,7 +138,10 @@ def test_a_retry_waits_until_the_entries_that_may_have_the_command_are_applied()
     proposed: list[bytes] = []
     positions = iter([(5, 8), (7, 10), (8, 12)])
     table = PendingTable(
-        node_id=1, first_request=1, propose=lambda data, _ops: proposed.append(data), log_position=positions.__next__
+        node_id=1,
+        first_request=1,
+        propose=lambda data, _ops, _urgency: proposed.append(data),
+        log_position=positions.__next__,
     )
     table.submit(command_pb2.Command(), 1, lambda _result: None, now_s=0.0, timeout_s=60.0)
     for now_s, copies in ((1.0, 1), (2.0, 1), (3.0, 2)):

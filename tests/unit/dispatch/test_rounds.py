@@ -16,14 +16,12 @@ from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
 from raftsched.dispatch.worker_messages import release_command, renew_command
-from raftsched.internal.v1.command_pb2 import Command, CreateJobs
+from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
-from raftsched.store.id_columns import pack_ids
-from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
+from raftsched.v1 import limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
-from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 
 
@@ -176,22 +174,11 @@ def test_the_heartbeats_of_a_fleet_wait_for_each_other_but_work_does_not(setup: 
     setup.add(heartbeat(1))
     setup.run()
     setup.add(heartbeat(2))
-    assert setup.rounds.poll() == pytest.approx(0.05)
+    assert setup.rounds.poll() == pytest.approx(0.06)
     assert (setup.rounds.wakes_for_work, setup.rounds.wakes_for_heartbeats) == (True, False)
     setup.add(Command(ack={}))
     setup.rounds.poll()
     assert setup.submitted.kinds() == ["ack", "renew"]
-
-
-@pytest.mark.parametrize(("streams", "interval_ms"), [(2, 1), (500, 295), (5_000, 2_000)])
-def test_the_exchange_interval_follows_the_number_of_busy_streams(streams: int, interval_ms: int) -> None:
-    load = Load()
-    for stream in range(streams):
-        load.note_busy(stream, 0.0)
-    load.set_interval(1.0, has_backlog=True)
-    assert load.interval_ms == interval_ms
-    load.set_interval(3.1, has_backlog=False)
-    assert load.interval_ms == 0
 
 
 @pytest.mark.parametrize(
@@ -203,19 +190,16 @@ def test_only_a_standing_queue_is_an_overload(delays_s: list[float], apart_s: fl
     while now_s < 2 * OVERLOADED_AFTER_S:
         for delay_s in delays_s:
             now_s += apart_s
-            load.round_ended(delay_s, delay_s, now_s)
+            load.round_ended(delay_s, 0, now_s)
     assert (load.is_overloaded(now_s), load.delay_ms(now_s)) == (is_overloaded, max(delays_s) * 1000)
     assert (load.is_overloaded(now_s + REMEMBERED_S), load.delay_ms(now_s + REMEMBERED_S + 1)) == (False, 0)
 
 
-def test_slow_rounds_stretch_the_interval_and_a_long_interval_is_an_overload() -> None:
+def test_a_long_interval_is_an_overload() -> None:
     load = Load()
     for number in range(50):
-        for stream in range(1_508):
-            load.note_busy(stream, number / 10)
-        load.set_interval(number / 10, has_backlog=True)
-        load.round_ended(0.1, 0.1, (number + 1) / 10)
-    assert (load.interval_ms, load.is_overloaded(5.0)) == (1_199, True)
+        load.round_ended(0.1, 1_200, (number + 1) / 10)
+    assert load.is_overloaded(5.0)
 
 
 @pytest.mark.parametrize(("lag_s", "served"), [(0.0, 8), (0.1, 1)])
@@ -224,7 +208,7 @@ def test_workers_without_exchanges_are_paced_by_their_leases(setup: Setup, lag_s
     setup.node.fire()
     setup.connect(20, 16, uses_exchanges=False)
     setup.connect(2, 16)
-    setup.rounds.load.loop_lag_s = lag_s
+    setup.rounds.pacing.loop_lag_s = lag_s
     setup.run()
     assert [leased.session for leased in setup.granted] == [*range(1, served + 1), 21, 22]
     setup.run()
@@ -289,71 +273,38 @@ def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup, 
     assert sum(len(leased.executions) for leased in setup.granted) == 99
 
 
-def success_after(setup: Setup, run_ms: int, create: CreateJobs | None = None) -> Command:
-    setup.node.do(create or create_command(overlap=job_pb2.OVERLAP_POLICY_ALLOW))
-    setup.node.fire()
-    setup.connect(1, 1)
-    setup.run()
-    (leased,) = setup.granted
-    ack = ack_command(leased.token, leased.executions)
-    ack.blocks[0].started_ms, ack.blocks[0].ended_ms = pack_ids([1_000]), pack_ids([1_000 + run_ms])
-    return Command(ack=ack)
-
-
-@pytest.mark.parametrize(
-    ("run_ms", "interval_ms", "ready", "deferral_s"),
-    [(200, 5, 0, 0.05), (60_000, 5, 0, 0.1), (0, 8, 0, 0.002), (-9, 8, 0, 0.002), (200, 0, 0, 0), (200, 5, 1, 0)],
-)
-def test_a_success_waits_for_a_part_of_its_run_time_on_a_busy_node_without_a_backlog(
-    setup: Setup, run_ms: int, interval_ms: int, ready: int, deferral_s: float
-) -> None:
-    ack = success_after(setup, run_ms)
-    if ready:
-        setup.node.create(ready)
-        setup.node.fire()
-    setup.rounds.load.interval_ms = interval_ms
-    setup.add(ack)
-    if deferral_s:
-        assert (setup.rounds.poll(), setup.submitted.commands) == (pytest.approx(deferral_s), [])
-        setup.clock.now_s += deferral_s
+def test_a_create_passes_the_round_in_flight_and_the_next_round_leases_its_job(setup: Setup) -> None:
+    setup.connect(1, 2)
+    setup.add(Command(ack={}))
     setup.rounds.poll()
-    assert setup.apply_one() == "ack"
-
-
-@pytest.mark.parametrize(
-    "create", [send_command(["k"]), *(create_command(every_ms=5_000, overlap=policy) for policy in (1, 3, 4))]
-)
-def test_a_success_is_not_deferred_if_it_could_cause_a_skip_or_a_replacement(setup: Setup, create: CreateJobs) -> None:
-    ack = success_after(setup, 60_000, create)
-    setup.rounds.load.interval_ms = 5
-    setup.add(ack)
+    created = setup.add(Command(create_jobs=create_command(key="a")))
     setup.rounds.poll()
-    assert setup.apply_one() == "ack"
-
-
-def test_creates_overtake_a_deferred_success_but_other_reports_take_it_along(setup: Setup) -> None:
-    ack, other = success_after(setup, 60_000), setup.node.open_session()
-    setup.rounds.load.interval_ms = 5
-    setup.add(ack)
-    setup.add(Command(create_jobs=create_command(key="a", due_ms=setup.node.now_ms + 60_000)))
+    assert setup.submitted.kinds() == ["ack", "create_many"]
+    setup.apply_one()
     setup.rounds.poll()
-    assert (setup.apply_one(), setup.submitted.commands) == ("create_many", [])
-    setup.add(Command(close_session={"session": other}))
+    assert (setup.apply_one(), [*map(type, created)], setup.granted) == ("create_many", [JobsCreated], [])
+    assert (setup.apply_one(), len(setup.granted)) == ("lease_many", 1)
+
+
+def test_a_create_that_is_applied_before_the_next_round_is_not_expected_again(setup: Setup) -> None:
+    setup.connect(5, 1)
+    setup.add(Command(ack={}))
     setup.rounds.poll()
-    assert [setup.apply_one(), setup.apply_one()] == ["ack", "close_session"]
+    setup.add(Command(create_jobs=create_command(key="a")))
+    setup.rounds.poll()
+    assert [setup.apply_one(), setup.apply_one()] == ["ack", "create_many"]
+    setup.rounds.poll()
+    assert [sum(share.limit for share in one.lease_many.shares) for one in setup.submitted.commands] == [1]
 
 
-def test_creates_lengthen_the_interval_of_workers_only_for_a_while_and_without_a_backlog() -> None:
-    def interval_ms(now_s: float, *, has_backlog: bool = False) -> int:
-        for stream in range(108):
-            load.note_busy(stream, now_s)
-        load.set_interval(now_s, has_backlog=has_backlog)
-        return load.interval_ms
-
-    load = Load()
-    usual_ms = interval_ms(0)
-    load.note_creates(10_000, 0)
-    assert [interval_ms(0), interval_ms(0, has_backlog=True), interval_ms(60)] == [400, usual_ms, usual_ms]
+def test_a_round_leases_less_after_a_slow_one(setup: Setup) -> None:
+    setup.node.create(6_000)
+    setup.node.fire(6_000)
+    setup.connect(60, 100)
+    setup.rounds.pacing.entry_s = 10.0
+    for total in (4_000, 5_000):
+        setup.run()
+        assert total - 100 < sum(len(leased.executions) for leased in setup.granted) <= total
 
 
 def test_creates_are_not_merged_below_level_5(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ import pytest
 from raftsched.dispatch import fire_loop
 from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.pacing import Pacing
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, Rejected
@@ -30,6 +31,7 @@ class Loops:
             machine=node.machine,
             submit=self.submitted,
             clock=self.clock,
+            pacing=Pacing(),
             served_queues=node.machine.served_queues,
         )
 

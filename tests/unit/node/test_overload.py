@@ -24,9 +24,9 @@ def test_an_overloaded_node_keeps_serving_and_reports_its_load_and_slots(tmp_pat
     # The rounds reach into the future, so that the overload outlasts a slow test.
     now_s = engine.clock.monotonic()
     for number in range(1_000):
-        load.round_ended(0.5, 0.5, now_s + number / 2)
+        load.round_ended(0.5, 0, now_s + number / 2)
     run_until(engine, lambda: bool(engine.view().overload_slots))
-    load.interval_ms = 300
+    engine.rounds.pacing.interval_ms = 300
     metrics = node_families.load(vitals_of(engine, Series(DISK_BOUNDS_S)))
     assert {one.name: one.samples[0].value for one in metrics} == {
         "raftsched_overloaded": 1,

@@ -24,10 +24,10 @@ def test_the_queue_is_bounded_by_operations_and_by_bytes() -> None:
     with pytest.raises(TooManyRequests):
         queue.put(b"x" * 41, 1, 0.0)
     queue.put(b"y" * 40, 5, 1.0)
-    assert queue.take(5, 1_000) == [(b"x" * 60, 5)]
+    assert [one[:2] for one in queue.take(5, 1_000)] == [(b"x" * 60, 5)]
     queue.put(b"z", 5, 2.0)
     assert queue.drop_older(2.0) == 1
-    assert queue.take(100, 100) == [(b"z", 5)]
+    assert [one[:2] for one in queue.take(100, 100)] == [(b"z", 5)]
     assert (len(queue), queue.ops) == (0, 0)
 
 

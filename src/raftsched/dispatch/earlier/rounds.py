@@ -35,7 +35,7 @@ class _RoundsOfLevel4(Rounds):
 
     def add(self, proposal: Proposal, timeout_s: float = TIMEOUT_S) -> bool:
         if proposal.command.HasField("create_many"):
-            self._expect(proposal)
+            self.planner.expect(proposal.command.create_many)
             return False
         return super().add(proposal, timeout_s)
 
@@ -45,8 +45,8 @@ class _PlannerOfLevel5(LeasePlanner):
 
     _registers_pools = False
 
-    def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
-        count, leases = self._to_fire, super().plan(unpaced_limit)
+    def plan(self, limit: int = LEASE_LIMIT, unpaced_limit: int = LEASE_LIMIT, slowdown: float = 1.0) -> list[Proposal]:
+        count, leases = self._to_fire, super().plan(limit, unpaced_limit, slowdown)
         if not count or self._is_stopped:
             return leases
         # All shards are named, because a job's shard follows from its id, which is not assigned yet.

@@ -184,12 +184,14 @@ class TimeoutNow(_message.Message):
     def __init__(self) -> None: ...
 
 class Forward(_message.Message):
-    __slots__ = ("commands", "ops")
+    __slots__ = ("commands", "ops", "urgencies")
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     OPS_FIELD_NUMBER: _ClassVar[int]
+    URGENCIES_FIELD_NUMBER: _ClassVar[int]
     commands: _containers.RepeatedScalarFieldContainer[bytes]
     ops: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, commands: _Optional[_Iterable[bytes]] = ..., ops: _Optional[_Iterable[int]] = ...) -> None: ...
+    urgencies: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, commands: _Optional[_Iterable[bytes]] = ..., ops: _Optional[_Iterable[int]] = ..., urgencies: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("id",)

@@ -7,7 +7,6 @@ import numpy as np
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.results import Leased
 from raftsched.state.rules import traces
 from raftsched.state.rules.dependencies import upstreams
@@ -144,9 +143,6 @@ def results_of(
     payloads = _payloads(context, taken) if True in (taken.payload_bytes != 0).tobytes() else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
-    profile_columns = context.catalog.columns(profile_ids)
-    kinds = {*map(_is_exclusive, profile_columns.counts)}
-    exclusive = profile_columns.each(_is_exclusive).tolist() if len(kinds) > 1 else [*kinds] * len(ids)
     lengths = _journal_lengths(context, ids)
     return [
         Leased(
@@ -163,15 +159,10 @@ def results_of(
             tenants=tenants[part],
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
-            is_exclusive=any(exclusive[part]),
             journal_entries=lengths and {one: lengths[one] for one in ids[part] if one in lengths},
         )
         for session, token, part in blocks
     ]
-
-
-def _is_exclusive(traits: Traits) -> bool:
-    return traits.has_key or traits.skips_overlap or not traits.fires_in_batches
 
 
 def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int] | None:

@@ -1,0 +1,104 @@
+"""Which commands the leader puts into an entry, and when."""
+
+import random
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.raft.command_queue import CommandQueue, Urgency
+from raftsched.raft.entries import to_apply
+from raftsched.raft.linger import LONGEST_LINGER_S, Linger
+from tests.unit.raft.solo import Solo
+
+
+@pytest.fixture
+def leader(tmp_path: Path) -> Iterator[Solo]:
+    with closing(Solo(tmp_path, entries_in_flight=1, entry_max_ops=100)) as solo:
+        solo.lead_with_quorum()
+        yield solo
+
+
+def appended(solo: Solo) -> list[bytes]:
+    """Ticks once, and returns the joined commands of each new entry."""
+    first = solo.log.last_index + 1
+    solo.replica.tick()
+    entries = [to_apply(solo.log.entry(index)[1]) for index in range(first, solo.log.last_index + 1)]
+    return [b" ".join(command_pb2.Entry.FromString(entry).commands) for entry in entries]
+
+
+def commit(solo: Solo) -> None:
+    solo.receive(2, append_reply=peer_pb2.AppendReply(success=True, match_index=solo.log.last_index))
+
+
+def test_creates_overtake_a_backlog_before_each_of_its_entries(leader: Solo) -> None:
+    for command in (b"ack", b"lease"):
+        leader.replica.propose(command, 100)
+    leader.replica.propose(b"own", 1, Urgency.URGENT)
+    leader.receive(2, forward=peer_pb2.Forward(commands=[b"forwarded"], ops=[1], urgencies=[Urgency.URGENT]))
+    assert appended(leader) == [b"own forwarded", b"ack"]
+    commit(leader)
+    assert appended(leader) == appended(leader) == []
+    leader.replica.propose(b"late", 1, Urgency.URGENT)
+    assert appended(leader) == [b"late", b"lease"]
+
+
+def test_heartbeats_take_turns_with_an_import(leader: Solo) -> None:
+    for _ in range(3):
+        leader.replica.propose(b"batch", 100, Urgency.BULK)
+    entries = []
+    for _ in range(4):
+        leader.replica.propose(b"renew", 1)
+        entries += appended(leader)
+        commit(leader)
+    assert entries == [b"batch", b"renew renew", b"batch", b"renew renew"]
+
+
+def test_a_lone_job_is_created_and_leased_by_one_entry(leader: Solo) -> None:
+    leader.replica.propose(b"create", 1, Urgency.URGENT)
+    leader.replica.propose(b"lease", 1)
+    assert appended(leader) == [b"create lease"]
+
+
+def test_nodes_that_would_take_turns_share_an_entry(leader: Solo) -> None:
+    leader.replica.propose(b"first", 1)
+    assert appended(leader) == [b"first"]
+    leader.receive(2, forward=peer_pb2.Forward(commands=[b"forwarded"], ops=[1]))
+    commit(leader)
+    assert appended(leader) == []
+    leader.replica.propose(b"second", 1)
+    assert appended(leader) == [b"forwarded second"]
+
+
+@pytest.mark.parametrize(("took_s", "wait_s"), [(0.004, 0.004), (5.0, LONGEST_LINGER_S)])
+def test_the_linger_ends_when_all_have_proposed_or_after_the_entrys_time(took_s: float, wait_s: float) -> None:
+    linger = Linger()
+    linger.appended(7, 7, {0, 2})
+    assert not linger.holds({0}, 3, 0.0, has_room=True)
+    linger.applied(7, set(), took_s, 0.0)
+    assert linger.holds({0}, 7, wait_s / 2, has_room=True)
+    assert not linger.holds({0}, 7, 0.0, has_room=False)
+    assert not linger.holds({0, 2}, 7, 0.0, has_room=True)
+    assert not linger.holds({0}, 7, wait_s, has_room=True)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_only_more_urgent_commands_overtake_and_none_starves(seed: int) -> None:
+    rng, queue = random.Random(seed), CommandQueue(max_ops=10**6, max_bytes=10**6)
+    waiting: dict[int, Urgency] = {}
+    oldest = -1
+    for _ in range(100):
+        for _ in range(rng.randint(1, 4)):
+            waiting[queue.put_count] = urgency = rng.choice([*Urgency])
+            queue.put(b"x", rng.choice((1, 1, 5, 30)), 0.0, urgency, proposer=2)
+        overdue, oldest = oldest, min(waiting)
+        for entry in queue.take_entries(20, 100):
+            assert len(entry) == 1 or 0 < sum(one.ops for one in entry) <= 20
+            for one in entry:
+                assert one.number == min(number for number, urgency in waiting.items() if urgency >= one.urgency)
+                del waiting[one.number]
+        assert queue.has_removed_first(overdue + 1)
+        assert queue.has_removed_first(queue.put_count) == (not waiting)
+        assert set(queue.proposers) == {2 for urgency in waiting.values() if urgency < Urgency.URGENT}
