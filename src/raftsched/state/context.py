@@ -37,7 +37,7 @@ from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.state.scheduler.outliers import Outliers
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
-from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.accounts import FEW_LEASES, Accounts
 from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
@@ -188,6 +188,8 @@ class ApplyContext:
         self._ready_blocks.flush(self.executions.statuses)
         if self.accounts.table:
             self.accounts.trim(self.now_ms, ready=self.queues.total_ready, leased=self.state.leased)
+        elif self.state.leased > FEW_LEASES and not self._uses_round_robin:
+            self.accounts.count_if_many()
         if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
             self._end_round_robin()
 

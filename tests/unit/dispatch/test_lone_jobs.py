@@ -55,14 +55,14 @@ def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
 ) -> None:
     for number in (1, 2):
         proposed, job = create(engine)
-        assert (proposed, len(granted)) == (3, number)
+        assert (proposed, len(granted)) == (2, number)
         assert (job.state, job.waits, job.row.last_execution) == (job_pb2.JOB_STATE_SCHEDULED, True, 0)
 
 
 @pytest.mark.usefixtures("granted")
-def test_a_later_job_is_not_fired_and_a_job_without_a_worker_is_not_leased(engine: Engine) -> None:
+def test_neither_a_later_job_nor_one_without_a_worker_is_leased(engine: Engine) -> None:
     assert create(engine, in_ms=60_000)[0] == 1
-    assert create(engine, queue="unserved")[0] == 2
+    assert create(engine, queue="unserved")[0] == 1
 
 
 @pytest.mark.usefixtures("granted")
@@ -81,7 +81,7 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
         engine.rounds.planner.credit(stream, 10)
     create(engine, namespace="shop")
     assert (len(leases["bank"]), len(leases["shop"])) == (0, 1)
-    assert create(engine, namespace="unserved")[0] == 2
+    assert create(engine, namespace="unserved")[0] == 1
 
 
 def test_a_limit_still_applies_and_the_loops_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:

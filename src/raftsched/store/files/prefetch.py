@@ -186,7 +186,8 @@ def _branch(pages: Pages, number: int, key: np.dtype[Any]) -> tuple[Ints, _Keys]
 def _at(data: bytes, offsets: NDArray[Any], row: np.dtype[Any]) -> Records:
     """Returns the rows that begin at these offsets. A stored row may be shorter than `row`, so pad the data."""
     at_each_offset: Records = np.ndarray(len(data) - row.itemsize + 1, f"V{row.itemsize}", data, strides=(1,))
-    return at_each_offset[offsets].view(row)
+    found: Records = at_each_offset[offsets].view(row)
+    return found
 
 
 @cache

@@ -41,6 +41,8 @@ LONGEST_MS = 6 * HOUR_MS
 # A slot counts as held for at most this long beyond the run time. Otherwise a node that is behind would make all
 # executions look too long for a prefetch, and the smaller leases would keep it behind.
 _MOST_OVERHEAD_MS = 250
+# With more lease blocks than this, held executions are counted even while nothing is contended.
+FEW_LEASES = 256
 # Earlier executions weigh at most this much in a new COST.
 _MOST_SAMPLES = 3
 # Beyond this many accounts, the quarter that was charged longest ago is removed.
@@ -104,6 +106,15 @@ class Accounts:
     def start(self) -> None:
         """Begins to count what is held, once leases follow fair shares."""
         self._count_all({*map(Resource, arrays.distinct(self.table.rows[1:, LEDGER] & RESOURCE_MASK).tolist())})
+        self.count_if_many()
+
+    def count_if_many(self) -> None:
+        """Bounds the work of a later `prepare_pool`. Call it while leases and executions' states agree."""
+        if self._has_many_leases():
+            self._count_all({Resource.WORKER_POOL})
+
+    def _has_many_leases(self) -> bool:
+        return self._writer.entries(self._writer.tables.leases) > FEW_LEASES
 
     # --- for leases ---
 
@@ -239,12 +250,13 @@ class Accounts:
         self._counts_for -= len(ended)
         if self._counts_for <= 0 and not self.table:
             self._stop_counting()
-        elif len(self._held) > _SPARSE * self._held_in_use + len(self.table):
+        if len(self._held) > _SPARSE * self._held_in_use + len(self.table):
             self._held.remove(1 + np.flatnonzero(self._held.rows[1:, 0] == 0))
             self._held_in_use = len(self._held)
 
     def _stop_counting(self) -> None:
-        self._counted, self._held, self._held_in_use = set(), HashTable(2), 0
+        if not self._has_many_leases():
+            self._counted, self._held, self._held_in_use = set(), HashTable(2), 0
 
     def _settle(self, by_key: ByAccount, is_running: Ints, has_run: Ints, used: Ints) -> None:
         counts, samples, total = by_key.sums(np.ones(len(used), np.int64)), by_key.sums(has_run), by_key.sums(used)
