@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from functools import partial
-from operator import itemgetter
 
 import numpy as np
 
@@ -12,7 +11,7 @@ from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
 from raftsched.state.scheduler.cursors import SHARED, Scope
-from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
+from raftsched.state.scheduler.lanes import ENTRY, Entries
 from raftsched.state.scheduler.limits import tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.selection import Selection, Taker
@@ -57,11 +56,7 @@ class Selector:
             for division, counts in served:
                 self._held.append((division.held_paths(counts), counts[counts > 0]))
                 self._accounts.hold(*self._held[-1])
-            total = sum(supply := [window.supply for window in windows])
-            is_contended = self._is_contended(windows, total)
-            if not (is_contended or self._allowance.limited or self._allowance.has_default or self._source.key_queues):
-                self._take_without_choice(windows, total)
-                break
+            is_contended = self._is_contended(windows, sum(supply := [window.supply for window in windows]))
             before = selection.size
             served = self._pass(windows, arrays.ints(supply), self._division_of_slots(limit) if is_contended else None)
             selection.charged += [division.charge(counts, self._allowance.now_ms) for division, counts in served]
@@ -107,18 +102,6 @@ class Selector:
         if not (self._source.suspicion or self._selection.charged):
             self._accounts.close_if_quiet(ledgers.ledger_of_pool(self._pool), self._allowance.now_ms)
         return False
-
-    def _take_without_choice(self, windows: list[Window], supply: int) -> None:
-        """Takes what the lanes have, if they compete neither for slots, nor for limits or keys."""
-        for window in windows:
-            window.extend_to(supply)
-            ready = window.ready
-            popped = [
-                ready.pop(queue, ready.groups[lane >> KEY_BITS], lane, min(len(entries) // ENTRY_BYTES, self._left))
-                for queue, lanes in zip(window.tenants, window.lanes, strict=True)
-                for lane, entries in sorted(lanes.items(), key=itemgetter(1))
-            ]
-            self._selection.add(ready.queue, window.rank, b"".join(popped))
 
     def _pass(self, windows: list[Window], supply: Ints, slots: Division | None) -> list[tuple[Division, Ints]]:
         """Takes up to `_left` executions. Returns the divisions that it has made, with each lane's final count."""
