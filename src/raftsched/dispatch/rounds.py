@@ -46,6 +46,8 @@ class _Round:
     # The number of its commands that lack a result.
     unfinished: int
     has_leases: bool
+    # A flush holds up no later round. Otherwise a steady flow of large results would keep all leases waiting.
+    is_flush: bool = False
     # How long the entries with its leases took to apply, by their index.
     leasing_s: dict[int, float] = field(default_factory=dict)
     # The callbacks of the other commands. They run when the round ends, so that each worker gets a single message.
@@ -135,7 +137,8 @@ class Rounds:
         """
         now_s = self._polled_s = self._clock.monotonic()
         self.wakes_for_work = self.wakes_for_heartbeats = False
-        if self._in_flight and (wait_s := self._in_flight[-1].began_s + self._patience_s(now_s) - now_s) > 0:
+        began_s = [one.began_s for one in self._in_flight if not one.is_flush]
+        if began_s and (wait_s := began_s[-1] + self._patience_s(now_s) - now_s) > 0:
             self._propose_creates(are_planned=False)
             return wait_s
         is_leasing = any(one.has_leases for one in self._in_flight)
@@ -151,7 +154,7 @@ class Rounds:
     def flush(self) -> None:
         """Proposes the waiting commands at once. Call it before the node stops, so that each gets a result."""
         if self._waiting:
-            self._begin([], self._clock.monotonic(), plans_creates=False)
+            self._begin([], self._clock.monotonic(), plans_creates=False).is_flush = True
         self._propose_creates(are_planned=False)
 
     def note_busy(self, stream_id: int) -> None:
@@ -178,7 +181,7 @@ class Rounds:
         self._unplanned.clear()
         return planner.plan_slots() + planner.plan(pacing.lease_limit(now_s), pacing.unpaced_limit, pacing.slowdown)
 
-    def _begin(self, leases: list[Proposal], now_s: float, *, plans_creates: bool) -> None:
+    def _begin(self, leases: list[Proposal], now_s: float, *, plans_creates: bool) -> _Round:
         waiting, self._waiting = self._waiting, {}
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
@@ -193,6 +196,7 @@ class Rounds:
         self._propose_creates(are_planned=plans_creates)
         for command, ops, on_result in leases:
             self._submit(command, ops, partial(self._on_leased, begun, on_result), timeout_s=TIMEOUT_S)
+        return begun
 
     def _merge(self, operation: str, waiting: list[Proposal]) -> Iterator[Proposal]:
         return merge(operation, waiting, lambda one: self._submit(*one, timeout_s=TIMEOUT_S))

@@ -297,6 +297,16 @@ def test_a_create_that_is_applied_before_the_next_round_is_not_expected_again(se
     assert [sum(share.limit for share in one.lease_many.shares) for one in setup.submitted.commands] == [1]
 
 
+def test_large_results_do_not_hold_up_leases(setup: Setup) -> None:
+    setup.node.create(2)
+    setup.node.fire()
+    setup.connect(1, 2)
+    setup.add(heartbeat(1))
+    assert not setup.rounds.add(Proposal(Command(ack={"blocks": [{"results": [bytes(1 << 20)]}]}), 1, [].append))
+    setup.rounds.poll()
+    assert setup.submitted.kinds() == ["renew", "lease_many"]
+
+
 def test_a_round_leases_less_after_a_slow_one(setup: Setup) -> None:
     setup.node.create(6_000)
     setup.node.fire(6_000)

@@ -40,8 +40,6 @@ class StoredProfile(NamedTuple):
 
 # A command splits its profiles to validate them, and again to intern them. The cache holds those of the largest batch.
 @lru_cache(maxsize=32_768)
-# A create splits its profiles to check them, to intern them, and to plan their leases.
-@lru_cache(maxsize=4_096)
 def split(serialized: bytes) -> tuple[bytes, bytes, bytes]:
     """Returns the serialized settings, the tenant and the concurrency key of a Profile message. Raises DecodeError."""
     parts = ProfileParts.FromString(serialized)
