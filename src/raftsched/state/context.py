@@ -189,6 +189,7 @@ class ApplyContext:
         if self.accounts.table:
             self.accounts.trim(self.now_ms, ready=self.queues.total_ready, leased=self.state.leased)
         elif self.state.leased > FEW_LEASES and not self._uses_round_robin:
+            # With fewer executions, there cannot be that many lease blocks.
             self.accounts.count_if_many()
         if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
             self._end_round_robin()

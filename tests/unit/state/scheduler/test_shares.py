@@ -3,6 +3,7 @@
 from collections import Counter
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -264,3 +265,19 @@ def test_late_acknowledgements_do_not_make_short_jobs_too_long_for_a_prefetch(no
     node.advance(3_000)
     node.ack(leased.token, leased.executions, node.now_ms - 2_000, node.now_ms - 1_900)
     assert len(node.lease_many([command_pb2.LeaseShare(session=session, limit=12, prefetch=8)])[0].jobs) == 12
+
+
+def test_reconnecting_workers_cause_at_most_one_recount(node: Node) -> None:
+    sessions = [node.open_session() for _ in range(accounts.FEW_LEASES + 5)]
+    hellos = [command_pb2.NameHandlers(session=one, slot_pool={"handlers": ["p"], "slots": 1}) for one in sessions]
+    node.batch(*hellos)
+    node.create(len(sessions))
+    node.fire()
+    leases = node.lease_many([command_pb2.LeaseShare(session=one, limit=1) for one in sessions])
+    moves = [command_pb2.SetSessionQueues(session=one, queues=[QUEUE, "other"]) for one in sessions]
+    counter = node.machine._context.accounts
+    with mock.patch.object(counter, "_all_leased", wraps=counter._all_leased) as recounts:
+        for expected, commands in enumerate((hellos, moves)):
+            node.batch(*commands)
+            node.ack(leases[expected].token, leases[expected].executions)
+            assert recounts.call_count == expected

@@ -110,7 +110,7 @@ class Accounts:
 
     def count_if_many(self) -> None:
         """Bounds the work of a later `prepare_pool`. Call it while leases and executions' states agree."""
-        if self._has_many_leases():
+        if Resource.WORKER_POOL not in self._counted and self._has_many_leases():
             self._count_all({Resource.WORKER_POOL})
 
     def _has_many_leases(self) -> bool:
@@ -130,6 +130,7 @@ class Accounts:
             self._count_granted()
 
     def _count_all(self, resources: set[Resource]) -> None:
+        """Counts all leases for these resources if they are new, and for every resource if a session has moved."""
         missing = resources - self._counted - {Resource.RATE}
         self._counted |= missing
         if self.pools.take_moved():

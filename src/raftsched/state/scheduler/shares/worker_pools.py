@@ -37,12 +37,14 @@ class WorkerPools:
 
     def join(self, session: int) -> None:
         """Moves a session to its pool. Call it when the session's separate slots have changed."""
-        self.leave(session)
         separate = self._occupancy.slot_pools.get(session)
         parts = [self._groups.handlers_of(session).digest, separate.handlers.digest if separate else b""]
         parts += [queue.encode() for queue in sorted(set(self._sessions[session].queues))]
-        pool = self._pools[session] = 2 * int.from_bytes(hashlib.blake2b(b"\0".join(parts), digest_size=7).digest())
-        self._members.setdefault(pool, set()).add(session)
+        pool = 2 * int.from_bytes(hashlib.blake2b(b"\0".join(parts), digest_size=7).digest())
+        if self._pools.get(session) != pool:
+            self.leave(session)
+            self._pools[session] = pool
+            self._members.setdefault(pool, set()).add(session)
 
     def leave(self, session: int) -> None:
         if (pool := self._pools.pop(session, None)) is not None:
