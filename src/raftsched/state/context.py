@@ -126,6 +126,8 @@ class ApplyContext:
         self.interned_ahead_index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
+        # The latest entry in which a create has fired older jobs. Only that entry reads it, so it is not stored.
+        self.fired_older_index = 0
         # The trace context of the command that is being applied; see rules/traces.py.
         self.trace = ""
         # Whether this node proposed the current command and waits for its result. For merged commands, this is about

@@ -35,7 +35,8 @@ from raftsched.store.jobs.job_heads import JobHeads
 MAX_FIRED = 10_000
 # The same for a create, whose caller is waiting. It leaves its other jobs to the fire loops.
 MAX_FIRED_BY_CREATE = 2_000
-# If older jobs are due, a create fires this many more than it adds. Otherwise steady creates might never catch up.
+# If older jobs are due, only the first create of an entry fires. It fires this many more than it adds, since steady
+# creates might otherwise never catch up.
 _OLDER_FIRED_BY_CREATE = 100
 # A Fire is reported as light (cheap) if it handles at least LIGHT_FROM jobs and retries, and writes at most LIGHT_ROWS
 # rows for each. Skipped ticks, jobs that fire singly and jobs that lie far apart all cost a row or more. After a light
@@ -88,8 +89,10 @@ def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fi
         return
     most = min(fire_below, MAX_FIRED_BY_CREATE)
     if (taken := context.due.take_new(context.now_ms, most)) is None:
-        limit = min(len(jobs.due_ms) + _OLDER_FIRED_BY_CREATE, most)
-        apply_fire(context, command_pb2.Fire(shards=range(keys.SHARDS), limit=limit))
+        if context.fired_older_index != context.index:
+            context.fired_older_index = context.index
+            limit = min(len(jobs.due_ms) + _OLDER_FIRED_BY_CREATE, most)
+            apply_fire(context, command_pb2.Fire(shards=range(keys.SHARDS), limit=limit))
         return
     ids, due_ms = taken
     if ids.size:

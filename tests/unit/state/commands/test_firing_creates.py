@@ -64,6 +64,12 @@ def test_older_due_jobs_go_first_and_steady_creates_catch_up(node: Node) -> None
     assert fired_jobs(node) == [*range(1, 153)]
 
 
+def test_the_creates_of_one_entry_share_a_bound_on_older_jobs(node: Node) -> None:
+    node.create(500)
+    node.batch(*[firing(due_at(0))] * 4)
+    assert fired_jobs(node) == [*range(1, 102)]
+
+
 def test_a_large_create_leaves_its_newest_jobs_in_the_index(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire, "MAX_FIRED_BY_CREATE", 2)
     node.do(firing(due_at(0, 0, -1, 0)))
