@@ -514,13 +514,12 @@ class Replica:
             and log.last_index - self.commit_index < config.entries_in_flight
             and not self._lingers(now_s)
         ):
-            first = log.last_index + 1
-            for taken in self._queue.take_entries(config.entry_max_ops, config.entry_max_bytes):
+            first, entries = log.last_index + 1, self._queue.take_entries(config.entry_max_ops, config.entry_max_bytes)
+            for taken in entries:
                 self._append(REGULAR, command_pb2.Entry(commands=[one.command for one in taken]))
             self._forwarding.on_appended()
-            self._linger.appended(
-                first, log.last_index, {one.proposer for one in taken if one.urgency < Urgency.URGENT}
-            )
+            proposers = {one.proposer for one in entries[-1] if one.urgency < Urgency.URGENT}
+            self._linger.appended(first, log.last_index, proposers)
 
     def _lingers(self, now_s: float) -> bool:
         has_room = 2 * self._queue.ops < self._config.entry_max_ops

@@ -25,7 +25,7 @@ from raftsched.store.keys import ID_BYTES
 # The sessions of a Renew share one budget for revoking leases.
 MAX_RENEWALS = 500
 # The most that the commands of an entry are merged into, in executions, sessions or requests. All replicas must agree
-# on these numbers. Each LeaseMany keeps its own bounds.
+# on these numbers. A LeaseMany counts as 0 items, because commands/joined_leases.py bounds those.
 _MOST_ITEMS = {
     "started": 8_000,
     "ack": 8_000,

@@ -154,12 +154,15 @@ def test_each_node_gets_its_own_part_of_a_shared_selection(tmp_path: Path, seed:
         nodes = [Node(tmp_path / str(number), node_id=number) for number in (1, 2, 3)]
         for node in nodes:
             stack.enter_context(closing(node.machine))
-            node.create(500, tenants=["a", "b", "c"])
+            node.create(500, tenants=["a", "b", "c"], payloads=[b"x"] * 500)
             node.fire()
             sessions = [node.open_session() for _ in range(6)]
         held, executions, tokens = dict.fromkeys(sessions, 0), list[int](), list[int]()
         for _ in range(15):
-            asked = {origin: commands.LeaseMany(queues=[QUEUE]) for origin in chance.sample((1, 2, 3), 3)}
+            asked = {
+                origin: commands.LeaseMany(queues=[QUEUE], payload_bytes_limit=6)
+                for origin in chance.sample((1, 2, 3), 3)
+            }
             for many in asked.values():
                 for session in chance.sample(sessions, 2):
                     limit = chance.randrange(4)

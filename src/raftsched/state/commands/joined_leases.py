@@ -10,6 +10,8 @@ from raftsched.state.commands.lease import MAX_EXECUTIONS, apply_leases
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeasedMany
 
+_MOST_BYTES = (1 << 32) - 1
+
 
 def apply_joined(context: ApplyContext, commands: Sequence[Command]) -> list[LeasedMany]:
     """Returns each command's result. It uses tokens as `apply_leases` does."""
@@ -58,6 +60,8 @@ class _Join:
         if self.shares_of:
             self.command.shares.extend(many.shares)
             self.command.leaves_retries |= many.leaves_retries
+            total_bytes = self.command.payload_bytes_limit + many.payload_bytes_limit
+            self.command.payload_bytes_limit = min(total_bytes, _MOST_BYTES)
         else:
             self.command.CopyFrom(many)
         self.shares_of[command.origin] = range(start, len(self.command.shares))

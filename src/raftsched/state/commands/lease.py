@@ -96,6 +96,7 @@ def apply_leases(
                 context.flush()
             grants.charge_limits()
             context.token += 1
+        # The proposer of the first share counts the executions that are ended instead of leased.
         context.is_own = 0 in own_shares
         leasing = _Leasing(context, command, grants, own_shares)
         leasing.serve_all()
@@ -106,7 +107,7 @@ def apply_leases(
 
 
 def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
-    return apply_leases(context, [command], [range(MAX_EXECUTIONS * context.is_own)])[0]
+    return apply_leases(context, [command], [range(MAX_EXECUTIONS if context.is_own else 0)])[0]
 
 
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
