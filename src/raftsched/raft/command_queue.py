@@ -9,6 +9,8 @@ from raftsched.model.errors import TooManyRequests
 
 # Urgent commands share an entry with this many other operations, such as a lone job's lease and an acknowledgement.
 FEW_OPS = 2
+# Bulk commands are refused beyond this part of the bounds, which leaves room for heartbeats and single creates.
+_BULK_FRACTION = 0.8
 
 
 class Urgency(IntEnum):
@@ -49,6 +51,8 @@ class CommandQueue:
         self._ops = 0
         self._other_ops: Counter[int] = Counter()
         self._bytes = 0
+        # The waiting bulk commands. They may wait for so long that their proposers send copies.
+        self._bulk: set[bytes] = set()
         # Whether the latest entry had a bulk command, and has left other commands waiting.
         self._bulk_had_turn = False
         # The number of commands ever added.
@@ -74,7 +78,10 @@ class CommandQueue:
         self, command: bytes, ops: int, now_s: float, urgency: int = Urgency.ORDINARY, *, proposer: int = 0
     ) -> None:
         """Appends a command. Raises TooManyRequests if that would exceed either bound."""
-        if self._ops + ops > self._max_ops or self._bytes + len(command) > self._max_bytes:
+        if (is_bulk := urgency == Urgency.BULK) and command in self._bulk:
+            return
+        part = _BULK_FRACTION if is_bulk and self._bulk else 1
+        if self._ops + ops > self._max_ops * part or self._bytes + len(command) > self._max_bytes * part:
             raise TooManyRequests()
         self._waiting.append(one := Queued(command, ops, urgency, proposer, now_s, self.put_count))
         self._count(one, 1)
@@ -117,5 +124,7 @@ class CommandQueue:
     def _count(self, one: Queued, sign: int) -> None:
         self._ops += sign * one.ops
         self._bytes += sign * len(one.command)
+        if one.urgency == Urgency.BULK:
+            (self._bulk.add if sign > 0 else self._bulk.remove)(one.command)
         if one.urgency < Urgency.URGENT and (left := self._other_ops.pop(one.proposer, 0) + sign * one.ops):
             self._other_ops[one.proposer] = left

@@ -32,10 +32,7 @@ class Linger:
         if index == self._last and len(self._expected | queued) > 1:
             self.until_s = now_s + min(took_s, LONGEST_LINGER_S)
 
-    def holds(self, queued: Set[int], applied_index: int, now_s: float, *, has_room: bool) -> bool:
+    def holds(self, queued: Set[int], applied_index: int, now_s: float) -> bool:
         """Whether to append nothing yet. A leader that is behind with earlier entries does not hold up the others."""
         is_applying = self._first <= applied_index + 1 <= self._last
-        if is_applying and self._first < self._last:
-            # Urgent commands have just overtaken others. The next ones can overtake only what is not in the log yet.
-            return True
-        return has_room and (is_applying or now_s < self.until_s) and not self._expected <= queued
+        return (is_applying or now_s < self.until_s) and not self._expected <= queued

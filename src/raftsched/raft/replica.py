@@ -522,8 +522,12 @@ class Replica:
             self._linger.appended(first, log.last_index, proposers)
 
     def _lingers(self, now_s: float) -> bool:
-        has_room = 2 * self._queue.ops < self._config.entry_max_ops
-        return self._linger.holds(self._queue.proposers, self._machine.applied_index, now_s, has_room=has_room)
+        machine = self._machine
+        if 2 * self._queue.ops < self._config.entry_max_ops:
+            return self._linger.holds(self._queue.proposers, machine.applied_index, now_s)
+        # A backlog stays in the queue until the leader can apply it, because nothing can overtake it in the log. A new
+        # leader that is still catching up must not hold up the other nodes, though.
+        return machine.applied_index < self.commit_index and machine.applied_term == self.term
 
     def _append(self, kind: bytes, entry: command_pb2.Entry) -> None:
         self._consensus.append(self._journal.stamp(kind, entry))

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.model.errors import TooManyRequests
 from raftsched.raft.command_queue import CommandQueue, Urgency
 from raftsched.raft.entries import to_apply
 from raftsched.raft.linger import LONGEST_LINGER_S, Linger
@@ -45,15 +46,28 @@ def test_creates_overtake_a_backlog_before_each_of_its_entries(leader: Solo) -> 
     assert appended(leader) == [b"late", b"lease"]
 
 
-def test_heartbeats_take_turns_with_an_import(leader: Solo) -> None:
-    for _ in range(3):
-        leader.replica.propose(b"batch", 100, Urgency.BULK)
+def test_heartbeats_take_turns_with_an_import_which_never_runs_ahead_of_the_state(leader: Solo) -> None:
+    for batch in (b"a", b"b", b"c"):
+        leader.replica.propose(batch, 100, Urgency.BULK)
     entries = []
     for _ in range(4):
         leader.replica.propose(b"renew", 1)
         entries += appended(leader)
         commit(leader)
-    assert entries == [b"batch", b"renew renew", b"batch", b"renew renew"]
+        assert appended(leader) == []
+    assert entries == [b"a", b"renew renew", b"b", b"renew renew"]
+
+
+def test_neither_batches_nor_their_copies_fill_the_queue() -> None:
+    queue = CommandQueue(max_ops=100, max_bytes=100)
+    for batch in (b"a", b"b") * 5:
+        queue.put(batch, 40, 0.0, Urgency.BULK)
+    with pytest.raises(TooManyRequests):
+        queue.put(b"c", 20, 0.0, Urgency.BULK)
+    queue.put(b"renew", 20, 0.0)
+    assert [one.command for one in queue.take(100, 100)] == [b"a", b"b", b"renew"]
+    queue.put(b"a", 100, 0.0, Urgency.BULK)
+    assert len(queue) == 1
 
 
 def test_a_lone_job_is_created_and_leased_by_one_entry(leader: Solo) -> None:
@@ -76,12 +90,11 @@ def test_nodes_that_would_take_turns_share_an_entry(leader: Solo) -> None:
 def test_the_linger_ends_when_all_have_proposed_or_after_the_entrys_time(took_s: float, wait_s: float) -> None:
     linger = Linger()
     linger.appended(7, 7, {0, 2})
-    assert not linger.holds({0}, 3, 0.0, has_room=True)
+    assert not linger.holds({0}, 3, 0.0)
     linger.applied(7, set(), took_s, 0.0)
-    assert linger.holds({0}, 7, wait_s / 2, has_room=True)
-    assert not linger.holds({0}, 7, 0.0, has_room=False)
-    assert not linger.holds({0, 2}, 7, 0.0, has_room=True)
-    assert not linger.holds({0}, 7, wait_s, has_room=True)
+    assert linger.holds({0}, 7, wait_s / 2)
+    assert not linger.holds({0, 2}, 7, 0.0)
+    assert not linger.holds({0}, 7, wait_s)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -92,7 +105,7 @@ def test_only_more_urgent_commands_overtake_and_none_starves(seed: int) -> None:
     for _ in range(100):
         for _ in range(rng.randint(1, 4)):
             waiting[queue.put_count] = urgency = rng.choice([*Urgency])
-            queue.put(b"x", rng.choice((1, 1, 5, 30)), 0.0, urgency, proposer=2)
+            queue.put(b"%d" % queue.put_count, rng.choice((1, 1, 5, 30)), 0.0, urgency, proposer=2)
         overdue, oldest = oldest, min(waiting)
         for entry in queue.take_entries(20, 100):
             assert len(entry) == 1 or 0 < sum(one.ops for one in entry) <= 20
