@@ -12,6 +12,6 @@ executions that it asks for.
 * The workers' connections, on the event loop: `worker_stream`, `worker_messages`, `worker_hub`.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,
   `bulk_loop`.
-* This node's commands that await their result: `pending`.
+* This node's commands that await their result: `pending`. Which of them may overtake others: `urgency`.
 * What differs at earlier cluster levels: `earlier/`.
 """

@@ -11,6 +11,7 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from raftsched.dispatch.urgency import urgency_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
 from raftsched.raft.command_queue import Urgency
@@ -33,8 +34,6 @@ BULKY_WINDOW_BYTES = 4 << 20
 MAX_DEFERRED_BYTES = 48 << 20
 # A command waits for the window for at most this part of its timeout. The rest is for its commit.
 _DEFERRED_FRACTION = 0.5
-# A sender waits for a single create, whereas batches may arrive faster than a slow node applies them.
-_URGENCY = {"create_many": Urgency.URGENT, "create_jobs": Urgency.BULK, "intern_profiles": Urgency.BULK}
 
 OnResult = Callable[[Result], None]
 Propose = Callable[[bytes, int, Urgency], None]
@@ -118,7 +117,7 @@ class PendingTable:
         self._next_request += 1
         command.origin = self._node_id
         command.request = request
-        urgency = _URGENCY.get(command.WhichOneof("op") or "", Urgency.ORDINARY)
+        urgency = urgency_of(command)
         waiter = _Waiter(command.SerializeToString(), ops, urgency, on_result, now_s + timeout_s, now_s, False)
         self._waiters[request] = waiter
         if not may_defer or len(waiter.data) <= BULKY_BYTES:

@@ -22,6 +22,7 @@ from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.pacing import Pacing
 from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.dispatch.urgency import follows_reports
 from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
 
@@ -139,6 +140,8 @@ class Rounds:
         self.wakes_for_work = self.wakes_for_heartbeats = False
         began_s = [one.began_s for one in self._in_flight if not one.is_flush]
         if began_s and (wait_s := began_s[-1] + self._patience_s(now_s) - now_s) > 0:
+            if any(follows_reports(one.command) for one in self._creates):
+                self.flush()
             self._propose_creates(are_planned=False)
             return wait_s
         is_leasing = any(one.has_leases for one in self._in_flight)

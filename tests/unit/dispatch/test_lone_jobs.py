@@ -7,10 +7,11 @@ from raftsched.api.jobs.creator import read_created
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.engine import Engine
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.state.results import Leased, SessionOpened
+from raftsched.state.results import Acknowledged, JobsCreated, Leased, Result, SessionOpened
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.node.engines import open_engine, result_of, run_until
-from tests.unit.state.support.machines import QUEUE, create_command
+from tests.unit.state.support.job_keys import send_command
+from tests.unit.state.support.machines import QUEUE, ack_command, create_command
 
 
 @pytest.fixture
@@ -95,3 +96,21 @@ def test_a_limit_still_applies_and_the_loops_start_the_job_later(engine: Engine,
     assert len(granted) == 1
     put_limit(2)
     run_until(engine, lambda: len(granted) == 2)
+
+
+@pytest.mark.parametrize("if_running", [job_pb2.IF_RUNNING_SKIP, job_pb2.IF_RUNNING_REPLACE])
+def test_a_send_does_not_take_a_reported_run_for_a_running_one(
+    engine: Engine, granted: list[Leased], if_running: int
+) -> None:
+    result_of(engine, command_pb2.Command(create_jobs=send_command("kab", due_ms=engine.clock.wall_ms())))
+    run_until(engine, lambda: bool(granted))
+    results: list[Result] = []
+    for command in (
+        command_pb2.Command(ack={}),
+        command_pb2.Command(ack=ack_command(granted[0].token, granted[0].executions)),
+        command_pb2.Command(create_jobs=send_command("k", key="again", if_running=if_running)),
+    ):
+        engine.submit_for_caller(command, 3, results.append, timeout_s=60)
+        engine.rounds.poll()
+    run_until(engine, lambda: len(results) == 3)
+    assert results == [Acknowledged([]), Acknowledged([]), JobsCreated(range(4, 5), existed=False)]

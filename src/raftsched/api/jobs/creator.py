@@ -237,12 +237,12 @@ class Creator:
 
 
 def _in_order(commands: Sequence[command_pb2.Command]) -> list[list[command_pb2.Command]]:
-    """Splits the commands after each one that has a job key and may be bulky, since later ones could overtake it."""
+    """Splits the commands after each one that may be bulky, since later ones could overtake it."""
     parts: list[list[command_pb2.Command]] = [[]]
     for command in commands:
         parts[-1].append(command)
         # The margin is for the fields that are added on the way to the log.
-        if command.create_jobs.HasField("job_keys") and command.ByteSize() > BULKY_BYTES // 2:
+        if command.ByteSize() > BULKY_BYTES // 2:
             parts.append([])
     return [*filter(None, parts)]
 
