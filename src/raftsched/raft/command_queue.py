@@ -38,7 +38,8 @@ class Queued(NamedTuple):
 class CommandQueue:
     """A queue of serialized commands, bounded by operations and by bytes. `Replica` and `Forwarding` both use it.
 
-    Invariant: the oldest command leaves within two calls of `take_entries`, so none starves.
+    Invariant: each call of `take_entries` removes the oldest command, or one that has already waited for a bulk entry.
+    So none starves, and only bulk commands wait for more than one bulk entry.
 
     Invariant: `_ops` and `_bytes` are the sums over `_waiting`. `_other_ops` has the operations that are not urgent,
     by proposer, and no zeros.
@@ -53,8 +54,8 @@ class CommandQueue:
         self._bytes = 0
         # The waiting bulk commands. They may wait for so long that their proposers send copies.
         self._bulk: set[bytes] = set()
-        # Whether the latest entry had a bulk command, and has left other commands waiting.
-        self._bulk_had_turn = False
+        # The `put_count` at the latest entry with a bulk command. What had been queued by then goes before the next.
+        self._owed_count = 0
         # The number of commands ever added.
         self.put_count = 0
 
@@ -91,9 +92,10 @@ class CommandQueue:
         """Removes the commands for the next entries: urgent ones if others would delay them, and then others."""
         overtakes = FEW_OPS < self._other_ops.total() < self._ops
         urgent = [self.take(max_ops, max_bytes, at_least=Urgency.URGENT)] if overtakes else []
-        others = self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY) if self._bulk_had_turn else []
-        others = others or self.take(max_ops, max_bytes)
-        self._bulk_had_turn = bool(self._waiting) and any(one.urgency < Urgency.ORDINARY for one in others)
+        first = next((one.number for one in self._waiting if one.urgency > Urgency.BULK), self.put_count)
+        others = self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY if first < self._owed_count else 0)
+        if any(one.urgency == Urgency.BULK for one in others):
+            self._owed_count = self.put_count
         return [*urgent, others]
 
     def take(self, max_ops: int, max_bytes: int, *, at_least: int = 0) -> list[Queued]:

@@ -101,17 +101,21 @@ def test_the_linger_ends_when_all_have_proposed_or_after_the_entrys_time(took_s:
 def test_only_more_urgent_commands_overtake_and_none_starves(seed: int) -> None:
     rng, queue = random.Random(seed), CommandQueue(max_ops=10**6, max_bytes=10**6)
     waiting: dict[int, Urgency] = {}
-    oldest = -1
+    # The other commands that waited for the latest bulk entry.
+    delayed: set[int] = set()
     for _ in range(100):
         for _ in range(rng.randint(1, 4)):
             waiting[queue.put_count] = urgency = rng.choice([*Urgency])
             queue.put(b"%d" % queue.put_count, rng.choice((1, 1, 5, 30)), 0.0, urgency, proposer=2)
-        overdue, oldest = oldest, min(waiting)
+        entitled = delayed & waiting.keys() | {min(waiting)}
         for entry in queue.take_entries(20, 100):
             assert len(entry) == 1 or 0 < sum(one.ops for one in entry) <= 20
             for one in entry:
                 assert one.number == min(number for number, urgency in waiting.items() if urgency >= one.urgency)
                 del waiting[one.number]
-        assert queue.has_removed_first(overdue + 1)
+            if any(one.urgency == Urgency.BULK for one in entry):
+                assert delayed.isdisjoint(waiting)
+                delayed = {number for number, urgency in waiting.items() if urgency > Urgency.BULK}
+        assert entitled - waiting.keys()
         assert queue.has_removed_first(queue.put_count) == (not waiting)
         assert set(queue.proposers) == {2 for urgency in waiting.values() if urgency < Urgency.URGENT}
