@@ -32,7 +32,6 @@ MERGED_AT_ONCE = {
     "release": COMPLETED_AT_ONCE,
     "renew": MAX_RENEWALS,
     "close_session": 1,
-    # This is more than admission control lets in, so the sends of one call share a command, which keeps their order.
     "create_many": MAX_REQUESTS,
 }
 MAX_MERGED_BYTES = 1 << 20

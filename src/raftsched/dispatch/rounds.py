@@ -22,7 +22,7 @@ from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.pacing import Pacing
 from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
-from raftsched.dispatch.urgency import follows_reports
+from raftsched.dispatch.urgency import depends_on_reports
 from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
 
@@ -80,6 +80,8 @@ class Rounds:
         # The creates since the last poll, and the longest of their timeouts.
         self._creates: list[Proposal] = []
         self._creates_timeout_s = 0.0
+        # Whether any of them `depends_on_reports`. Then none overtakes, which keeps the order of a call's sends.
+        self._creates_follow_reports = False
         # The creates in flight whose jobs no plan has expected, by the identity of their command.
         self._unplanned: dict[int, Proposal] = {}
         self._in_flight: list[_Round] = []
@@ -108,6 +110,7 @@ class Rounds:
         now_s = self._clock.monotonic()
         if operation == "create_many":
             self._creates.append(proposal)
+            self._creates_follow_reports |= depends_on_reports(command)
             self._creates_timeout_s, self.pacing.sent_s = max(self._creates_timeout_s, timeout_s), now_s
             return True
         if command.session and self._machine.has_leases_of(command):
@@ -140,7 +143,7 @@ class Rounds:
         self.wakes_for_work = self.wakes_for_heartbeats = False
         began_s = [one.began_s for one in self._in_flight if not one.is_flush]
         if began_s and (wait_s := began_s[-1] + self._patience_s(now_s) - now_s) > 0:
-            if any(follows_reports(one.command) for one in self._creates):
+            if self._creates_follow_reports:
                 self.flush()
             self._propose_creates(are_planned=False)
             return wait_s
@@ -207,9 +210,10 @@ class Rounds:
     def _propose_creates(self, *, are_planned: bool) -> None:
         if not self._creates:
             return
-        creates, timeout_s = self._creates, self._creates_timeout_s
-        self._creates, self._creates_timeout_s = [], 0.0
+        creates, timeout_s, follow_reports = self._creates, self._creates_timeout_s, self._creates_follow_reports
+        self._creates, self._creates_timeout_s, self._creates_follow_reports = [], 0.0, False
         for one in self._merge("create_many", creates):
+            one.command.create_many.follows_reports = follow_reports
             if not are_planned:
                 self._unplanned[id(one.command)] = one
             self._submit(one.command, one.ops, partial(self._on_created, one), timeout_s=timeout_s)

@@ -8,14 +8,14 @@ from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
 def urgency_of(command: Command) -> Urgency:
     """A sender waits for a single create, whereas batches may arrive faster than a slow node applies them."""
     match command.WhichOneof("op"):
-        case "create_many" if not follows_reports(command):
+        case "create_many" if not command.create_many.follows_reports:
             return Urgency.URGENT
         case "create_jobs" | "intern_profiles":
             return Urgency.BULK
     return Urgency.ORDINARY
 
 
-def follows_reports(command: Command) -> bool:
+def depends_on_reports(command: Command) -> bool:
     """Whether a CreateMany must not overtake an Ack, because it would take that finished run for a running one."""
     policies = map(KeyPolicy.FromString, {one.key_policy for one in command.create_many.requests[:]})
     return any(policy.if_running in (IF_RUNNING_SKIP, IF_RUNNING_REPLACE) for policy in policies)

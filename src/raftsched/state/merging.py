@@ -7,7 +7,7 @@ of different nodes for that: they are concurrent, so the leader could have recei
 
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from itertools import groupby, islice
+from itertools import groupby, islice, pairwise
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -73,9 +73,12 @@ def plan(context: ApplyContext, entry: Sequence[bytes], decode: Callable[[bytes]
             and _is_plain(context, command)
         ):
             labels[at] = operation, command.started.started_ms, command.renew.grant_timeout_ms
+    origins = [command.origin for command in commands]
+    barriers = [at for at, command in enumerate(commands) if command.create_many.follows_reports]
     return [
         Merged(operations[part[0]], [commands[at] for at in part]) if len(part) > 1 else entry[part[0]]
-        for alike in _aligned([command.origin for command in commands], labels)
+        for start, stop in pairwise([0, *barriers, len(entry)])
+        for alike in _aligned(range(start, stop), origins, labels)
         for part in (_independent(commands, alike, operations[alike[0]]) if len(alike) > 1 else [alike])
     ]
 
@@ -85,15 +88,15 @@ def _is_plain(context: ApplyContext, command: Command) -> bool:
     return is_current and _MERGEABLE_FIELDS.issuperset([field.name for field, _ in command.ListFields()])
 
 
-def _aligned(origins: Sequence[int], labels: Sequence[Hashable]) -> Iterator[list[int]]:
-    """Yields all positions, in lists with one label each, without changing the order of any origin's positions.
+def _aligned(section: range, origins: Sequence[int], labels: Sequence[Hashable]) -> Iterator[list[int]]:
+    """Yields the section's positions, in lists with one label each, and in each origin's order.
 
     As in C3 linearization, a label waits while some origin has it further back. For example, [ack, lease] and
     [started, ack, renew, lease] yield started, both acks, renew, and both leases. Otherwise the earliest goes first.
     """
     positions: dict[int, list[int]] = {}
-    for at, origin in enumerate(origins):
-        positions.setdefault(origin, []).append(at)
+    for at in section:
+        positions.setdefault(origins[at], []).append(at)
     queues = [deque([([*run], label) for label, run in groupby(own, labels.__getitem__)]) for own in positions.values()]
     further_back = Counter([label for queue in queues for _, label in islice(queue, 1, None)])
     while queues := [queue for queue in queues if queue]:

@@ -15,13 +15,16 @@ from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
+from raftsched.dispatch.urgency import urgency_of
 from raftsched.dispatch.worker_messages import release_command, renew_command
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
+from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
-from raftsched.v1 import limit_pb2, worker_pb2
+from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 
 
@@ -295,6 +298,15 @@ def test_a_create_that_is_applied_before_the_next_round_is_not_expected_again(se
     assert [setup.apply_one(), setup.apply_one()] == ["ack", "create_many"]
     setup.rounds.poll()
     assert [sum(share.limit for share in one.lease_many.shares) for one in setup.submitted.commands] == [1]
+
+
+def test_no_part_of_split_creates_overtakes_an_earlier_part(setup: Setup) -> None:
+    for if_running in (job_pb2.IF_RUNNING_SKIP, job_pb2.IF_RUNNING_QUEUE):
+        setup.add(Command(create_jobs=send_command("k", key="a", if_running=if_running)), MERGED_AT_ONCE["create_many"])
+    setup.rounds.poll()
+    setup.add(Command(create_jobs=create_command(key="b")))
+    setup.rounds.poll()
+    assert [*map(urgency_of, setup.submitted.commands)] == [Urgency.ORDINARY, Urgency.ORDINARY, Urgency.URGENT]
 
 
 def test_large_results_do_not_hold_up_leases(setup: Setup) -> None:

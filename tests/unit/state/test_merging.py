@@ -71,6 +71,12 @@ def test_one_node_counts_the_metrics_of_a_merged_command(node: Node) -> None:
         assert node.machine.job_metrics.finished.of(("h", QUEUE, "succeeded"), node.now_ms).buckets == [2]
 
 
+def test_a_create_that_follows_reports_stays_behind_those_of_other_nodes(node: Node) -> None:
+    operations = (1, commands.CreateMany()), (2, ack_command(1, [1])), (1, commands.CreateMany(follows_reports=True))
+    entry = [proposed(node, *one) for one in operations]
+    assert planned(node, entry) == [[one] for one in entry]
+
+
 def drawn_round(node: Node, chance: random.Random, leases: Sequence[tuple[int, int]]) -> Iterator[Any]:
     """Yields the operations of one node. `leases` has tokens and executions, some of which are stale."""
     for token, execution in chance.sample(leases, min(len(leases), 1)):

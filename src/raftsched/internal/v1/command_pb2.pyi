@@ -500,12 +500,14 @@ class InternProfiles(_message.Message):
     def __init__(self, profiles: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CreateMany(_message.Message):
-    __slots__ = ("requests", "fire_below")
+    __slots__ = ("requests", "fire_below", "follows_reports")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     FIRE_BELOW_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_REPORTS_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[CreateRequest]
     fire_below: int
-    def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ..., fire_below: _Optional[int] = ...) -> None: ...
+    follows_reports: bool
+    def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ..., fire_below: _Optional[int] = ..., follows_reports: bool = ...) -> None: ...
 
 class CreateRequest(_message.Message):
     __slots__ = ("job", "key", "fingerprint", "profile", "schedule", "is_delayed", "job_key", "key_policy", "trace", "audit")
