@@ -92,11 +92,19 @@ class CommandQueue:
         """Removes the commands for the next entries: urgent ones if others would delay them, and then others."""
         overtakes = FEW_OPS < self._other_ops.total() < self._ops
         urgent = [self.take(max_ops, max_bytes, at_least=Urgency.URGENT)] if overtakes else []
-        first = next((one.number for one in self._waiting if one.urgency > Urgency.BULK), self.put_count)
-        others = self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY if first < self._owed_count else 0)
+        is_owed = (first := self._first_above_bulk()) is not None and first.number < self._owed_count
+        others = self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY if is_owed else 0)
         if any(one.urgency == Urgency.BULK for one in others):
             self._owed_count = self.put_count
         return [*urgent, others]
+
+    def take_overdue(self, max_ops: int, max_bytes: int, queued_by_s: float) -> list[list[Queued]]:
+        """Like `take_entries`, but takes no bulk commands, and nothing unless another was queued by this time."""
+        is_due = (first := self._first_above_bulk()) is not None and first.queued_s <= queued_by_s
+        return [self.take(max_ops, max_bytes, at_least=Urgency.ORDINARY)] if is_due else []
+
+    def _first_above_bulk(self) -> Queued | None:
+        return next((one for one in self._waiting if one.urgency > Urgency.BULK), None)
 
     def take(self, max_ops: int, max_bytes: int, *, at_least: int = 0) -> list[Queued]:
         """Removes the oldest commands of at least this urgency that fit into both bounds. The first always fits."""

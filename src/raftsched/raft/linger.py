@@ -8,6 +8,8 @@ import math
 from collections.abc import Set
 
 LONGEST_LINGER_S = 0.02
+# However slowly the leader applies, it holds back only bulk commands for longer than this.
+LONGEST_HOLD_S = 1.0
 
 
 class Linger:

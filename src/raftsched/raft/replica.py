@@ -26,7 +26,7 @@ from raftsched.raft.entries import LEVEL, MEMBERSHIP, REGULAR, cause_of, to_appl
 from raftsched.raft.forwarding import Forwarding
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.leadership_transfer import LeadershipTransfer
-from raftsched.raft.linger import Linger
+from raftsched.raft.linger import LONGEST_HOLD_S, Linger
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_compaction import LogCompaction
 from raftsched.raft.membership import Membership
@@ -512,9 +512,12 @@ class Replica:
             len(self._queue) > 0
             and self._leadership_transfer.target is None
             and log.last_index - self.commit_index < config.entries_in_flight
-            and not self._lingers(now_s)
         ):
-            first, entries = log.last_index + 1, self._queue.take_entries(config.entry_max_ops, config.entry_max_bytes)
+            first, bounds = log.last_index + 1, (config.entry_max_ops, config.entry_max_bytes)
+            if not self._lingers(now_s):
+                entries = self._queue.take_entries(*bounds)
+            elif not (entries := self._queue.take_overdue(*bounds, now_s - LONGEST_HOLD_S)):
+                return
             for taken in entries:
                 self._append(REGULAR, command_pb2.Entry(commands=[one.command for one in taken]))
             self._forwarding.on_appended()
@@ -524,7 +527,7 @@ class Replica:
     def _lingers(self, now_s: float) -> bool:
         machine = self._machine
         if 2 * self._queue.ops < self._config.entry_max_ops:
-            return self._linger.holds(self._queue.proposers, machine.applied_index, now_s)
+            return not self._has_preempted and self._linger.holds(self._queue.proposers, machine.applied_index, now_s)
         # A backlog stays in the queue until the leader can apply it, because nothing can overtake it in the log. A new
         # leader that is still catching up must not hold up the other nodes, though.
         return machine.applied_index < self.commit_index and machine.applied_term == self.term

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -239,7 +240,7 @@ def test_a_retry_returns_if_the_other_worker_is_full_or_gone(fleet: Fleet, slots
 def test_full_rounds_prefer_free_slots_and_then_the_workers_that_have_just_reported(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.dispatch.lease_planner.LEASE_LIMIT", 10)
+    monkeypatch.setattr(fleet.planners[0], "plan", partial(fleet.planners[0].plan, limit=10))
     first, busy, quiet, heard = (fleet.add(0, 10) for _ in range(4))
     fleet.planners[0].credit(busy, 10, prefetch=10)
     fleet.node.create(100)

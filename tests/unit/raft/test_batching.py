@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import TooManyRequests
 from raftsched.raft.command_queue import CommandQueue, Urgency
 from raftsched.raft.entries import to_apply
-from raftsched.raft.linger import LONGEST_LINGER_S, Linger
+from raftsched.raft.linger import LONGEST_HOLD_S, LONGEST_LINGER_S, Linger
 from tests.unit.raft.solo import Solo
 
 
@@ -56,6 +56,16 @@ def test_heartbeats_take_turns_with_an_import_which_never_runs_ahead_of_the_stat
         commit(leader)
         assert appended(leader) == []
     assert entries == [b"a", b"renew renew", b"b", b"renew renew"]
+
+
+def test_a_slow_leader_holds_back_only_batches_for_long(leader: Solo) -> None:
+    for batch in (b"a", b"b"):
+        leader.replica.propose(batch, 100, Urgency.BULK)
+    leader.replica.propose(b"renew", 1)
+    assert appended(leader) == [b"a"]
+    leader.clock.now_s += 1.1 * LONGEST_HOLD_S
+    commit(leader)
+    assert appended(leader) == [b"renew"]
 
 
 def test_neither_batches_nor_their_copies_fill_the_queue() -> None:
