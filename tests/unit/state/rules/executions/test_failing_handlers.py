@@ -16,6 +16,7 @@ from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import LimitStored
 from raftsched.state.rules.executions import usual_failures
 from raftsched.state.scheduler import circuits
+from raftsched.state.scheduler.limits import handler_slot
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.snapshots import write_snapshot
 from tests.unit.state.support.limits import delete
@@ -343,9 +344,11 @@ def test_deleting_a_breaker_closes_it(node: Node) -> None:
 def test_a_replica_that_restarts_often_decides_alike_across_a_rewind(node: Node, tmp_path: Path) -> None:
     fleet = Fleet(node, 300, tenants=list("abc"))
     fleet.run(2, up, 250)
-    fleet.run(3, percent(90), 250)
+    fleet.run(1, percent(90), 250)
     put_breaker(node)
     fleet.run(5, down, 250)
+    # If only the tenants' breakers were open, each would have its own probes.
+    assert handler_slot(1) in fleet.circuits.open_slots()
     node.rewind(HOUR_MS)
     assert 0 < fleet.run(5, down, 250) < 10
     fleet.run(8, up, 250)
