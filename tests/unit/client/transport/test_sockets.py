@@ -139,7 +139,8 @@ async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at
         app, note = application(node.address)
         await send(note)
         app.send_timeout = timedelta(seconds=0.05)
-        node.script.append(hang)
+        # Every attempt hangs, because a send gets a second try if a busy host has stalled its event loop.
+        node.script.extend([hang] * 10)
         # The clock of the breaker stands still, so its pause never ends.
         monkeypatch.setattr("raftsched.client.transport.breaker.now_s", lambda: 0.0)
         with pytest.raises(Unavailable) as first:
