@@ -105,11 +105,19 @@ def charge(name: str, error: str = "declined") -> str:
     return name
 
 
-@shared_task(name="shop.retry_once", bind=True)
+class _ReleasesItsRetry(Task):
+    def on_retry(self, _error: Exception, _id: str, args: list[str], *_rest: object) -> None:
+        (Path(os.environ[DIRECTORY_VARIABLE]) / f"{args[0]}-again").touch()
+
+
+@shared_task(name="shop.retry_once", bind=True, base=_ReleasesItsRetry)
 def retry_once(self: Task, name: str) -> int:
-    _start(f"{name}/{self.request.retries}")
     if not self.request.retries:
+        _start(name)
         raise self.retry(countdown=0)
+    # Celery sends the retry, and only then stores the state RETRY, with a check for SUCCESS that is not atomic. On any
+    # broker, that can overwrite the result of a quick retry. `on_retry` is called once the state is stored.
+    _hold(f"{name}-again")
     return self.request.retries
 
 
