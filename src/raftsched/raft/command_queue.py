@@ -1,5 +1,6 @@
 """Buffers proposed commands until the leader puts them into a log entry, or a follower forwards them to the leader."""
 
+import math
 from collections import Counter, deque
 from collections.abc import Set
 from enum import IntEnum
@@ -52,8 +53,12 @@ class CommandQueue:
         self._ops = 0
         self._other_ops: Counter[int] = Counter()
         self._bytes = 0
-        # The waiting bulk commands. They may wait for so long that their proposers send copies.
-        self._bulk: set[bytes] = set()
+        self._bulk_count = 0
+        # The commands that wait here, or in the leader's log to be applied. On a slow node that takes so long that
+        # their proposers send copies, which would make it slower still.
+        self._known: set[bytes] = set()
+        # The latter by the index of their entry, in ascending order.
+        self._appended: deque[tuple[int, list[bytes]]] = deque()
         # The `put_count` at the latest entry with a bulk command. What had been queued by then goes before the next.
         self._owed_count = 0
         # The number of commands ever added.
@@ -78,10 +83,10 @@ class CommandQueue:
     def put(
         self, command: bytes, ops: int, now_s: float, urgency: int = Urgency.ORDINARY, *, proposer: int = 0
     ) -> None:
-        """Appends a command. Raises TooManyRequests if that would exceed either bound."""
-        if (is_bulk := urgency == Urgency.BULK) and command in self._bulk:
+        """Appends a command, unless it is a copy. Raises TooManyRequests if that would exceed either bound."""
+        if command in self._known:
             return
-        part = _BULK_FRACTION if is_bulk and self._bulk else 1
+        part = _BULK_FRACTION if urgency == Urgency.BULK and self._bulk_count else 1
         if self._ops + ops > self._max_ops * part or self._bytes + len(command) > self._max_bytes * part:
             raise TooManyRequests()
         self._waiting.append(one := Queued(command, ops, urgency, proposer, now_s, self.put_count))
@@ -123,6 +128,16 @@ class CommandQueue:
         self._waiting.extendleft(reversed(passed))
         return taken
 
+    def note_appended(self, index: int, commands: list[bytes]) -> None:
+        """Goes on ignoring copies of commands that the leader has just taken, until `forget_appended`."""
+        self._known.update(commands)
+        self._appended.append((index, commands))
+
+    def forget_appended(self, last_index: float = math.inf) -> None:
+        """Call it for each applied entry, and without an index when the leadership ends."""
+        while self._appended and self._appended[0][0] <= last_index:
+            self._known.difference_update(self._appended.popleft()[1])
+
     def drop_older(self, than_s: float) -> int:
         """Drops the commands that were queued before `than_s`, and returns their number."""
         dropped = 0
@@ -134,7 +149,7 @@ class CommandQueue:
     def _count(self, one: Queued, sign: int) -> None:
         self._ops += sign * one.ops
         self._bytes += sign * len(one.command)
-        if one.urgency == Urgency.BULK:
-            (self._bulk.add if sign > 0 else self._bulk.remove)(one.command)
+        self._bulk_count += sign * (one.urgency == Urgency.BULK)
+        (self._known.add if sign > 0 else self._known.remove)(one.command)
         if one.urgency < Urgency.URGENT and (left := self._other_ops.pop(one.proposer, 0) + sign * one.ops):
             self._other_ops[one.proposer] = left

@@ -519,7 +519,9 @@ class Replica:
             elif not (entries := self._queue.take_overdue(*bounds, now_s - LONGEST_HOLD_S)):
                 return
             for taken in entries:
-                self._append(REGULAR, command_pb2.Entry(commands=[one.command for one in taken]))
+                commands = [one.command for one in taken]
+                self._append(REGULAR, command_pb2.Entry(commands=commands))
+                self._queue.note_appended(log.last_index, commands)
             self._forwarding.on_appended()
             proposers = {one.proposer for one in entries[-1] if one.urgency < Urgency.URGENT}
             self._linger.appended(first, log.last_index, proposers)
@@ -562,6 +564,7 @@ class Replica:
         self._recovery.on_applied(command)
         self._commits.applied(now_s := self._clock.monotonic())
         self.entry_s = now_s - began_s
+        self._queue.forget_appended(index)
         self._linger.applied(index, self._queue.proposers, self.entry_s, now_s)
         self._on_effects(effects)
         return True
@@ -617,6 +620,7 @@ class Replica:
         self._elections.on_role_changed()
         self._linger = Linger()
         if was_leader:
+            self._queue.forget_appended()
             self._leadership_transfer.on_leadership_lost()
             self._changes.on_leadership_lost()
             self._snapshots.sender.stop_all()

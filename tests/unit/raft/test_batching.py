@@ -50,12 +50,12 @@ def test_heartbeats_take_turns_with_an_import_which_never_runs_ahead_of_the_stat
     for batch in (b"a", b"b", b"c"):
         leader.replica.propose(batch, 100, Urgency.BULK)
     entries = []
-    for _ in range(4):
-        leader.replica.propose(b"renew", 1)
+    for number in range(4):
+        leader.replica.propose(b"renew%d" % number, 1)
         entries += appended(leader)
         commit(leader)
         assert appended(leader) == []
-    assert entries == [b"a", b"renew renew", b"b", b"renew renew"]
+    assert entries == [b"a", b"renew0 renew1", b"b", b"renew2 renew3"]
 
 
 def test_a_slow_leader_holds_back_only_batches_for_long(leader: Solo) -> None:
@@ -78,6 +78,17 @@ def test_neither_batches_nor_their_copies_fill_the_queue() -> None:
     assert [one.command for one in queue.take(100, 100)] == [b"a", b"b", b"renew"]
     queue.put(b"a", 100, 0.0, Urgency.BULK)
     assert len(queue) == 1
+
+
+def test_the_leader_ignores_copies_of_a_command_until_it_has_applied_it(leader: Solo) -> None:
+    for entries in ([b"lease"], []):
+        leader.replica.propose(b"lease", 1)
+        leader.receive(2, forward=peer_pb2.Forward(commands=[b"lease"], ops=[1]))
+        assert appended(leader) == entries
+    commit(leader)
+    assert appended(leader) == []
+    leader.replica.propose(b"lease", 1)
+    assert appended(leader) == [b"lease"]
 
 
 def test_a_lone_job_is_created_and_leased_by_one_entry(leader: Solo) -> None:

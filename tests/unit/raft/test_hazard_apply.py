@@ -137,8 +137,8 @@ def test_every_read_completes_exactly_once_by_its_deadline(tmp_path: Path) -> No
 
 def test_queued_commands_are_dropped_if_no_leader_appears_in_time(tmp_path: Path) -> None:
     solo = Solo(tmp_path, queue_max_ops=3)
-    for _ in range(3):
-        solo.replica.propose(b"early", 1)
+    for number in range(3):
+        solo.replica.propose(b"%d" % number, 1)
     with pytest.raises(TooManyRequests):
         solo.replica.propose(b"one too many", 1)
     solo.tick(after_s=1.1)

@@ -151,8 +151,8 @@ def test_commands_stay_in_the_bounded_queue_while_the_leaders_connection_is_cong
 def test_an_entry_ends_where_its_operations_or_bytes_reach_the_limit(tmp_path: Path) -> None:
     solo = Solo(tmp_path, entry_max_ops=10, entry_max_bytes=1_000, entries_in_flight=10)
     solo.lead_with_quorum()
-    for ops, size in ((6, 10), (4, 10), (1, 10), (1, 2_000), (1, 10)):
-        solo.replica.propose(b"x" * size, ops)
+    for number, (ops, size) in enumerate(((6, 10), (4, 10), (1, 10), (1, 2_000), (1, 10))):
+        solo.replica.propose(b"%d" % number * size, ops)
     solo.tick()
     entries = [entry for message in solo.transport.take(to=2, body="append") for entry in message.append.entries]
     solo.accept(2, 5)

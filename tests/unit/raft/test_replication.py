@@ -106,8 +106,8 @@ def test_a_follower_that_lacks_very_many_small_entries_gets_some_in_each_step(tm
 def test_unacknowledged_entries_are_resent_after_a_reconnect(tmp_path: Path) -> None:
     solo = Solo(tmp_path, entries_in_flight=5)
     solo.lead_with_quorum()
-    for _ in range(3):
-        solo.replica.propose(b"x", 1)
+    for number in range(3):
+        solo.replica.propose(b"%d" % number, 1)
         solo.tick()
     assert sent_entries(solo, 2) == [(1, 1), (2, 1), (3, 1)]
     solo.transport.disconnect(2)
@@ -122,8 +122,8 @@ def test_several_refusals_of_one_place_have_the_entries_sent_once(tmp_path: Path
     """This happens when a suspended node resumes, and replies to all the heartbeats that have queued up."""
     solo = Solo(tmp_path, entries_in_flight=5)
     solo.lead_with_quorum()
-    for _ in range(3):
-        solo.replica.propose(b"x", 1)
+    for number in range(3):
+        solo.replica.propose(b"%d" % number, 1)
         solo.tick()
     solo.transport.take()
     refusal = peer_pb2.AppendReply(prev_index=4, hint_index=1, last_index=1)
@@ -213,8 +213,8 @@ def test_replies_from_non_members_and_unsolicited_replies_are_ignored(tmp_path: 
 def test_a_refusal_goes_back_no_further_than_the_confirmed_entries_unless_they_are_lost(tmp_path: Path) -> None:
     solo = Solo(tmp_path, entries_in_flight=20)
     solo.lead_with_quorum()
-    for _ in range(14):
-        solo.replica.propose(b"x", 1)
+    for number in range(14):
+        solo.replica.propose(b"%d" % number, 1)
         solo.tick()
     solo.transport.take()
     solo.accept(2, 12)
