@@ -32,6 +32,7 @@ from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.snapshot_room import find_room
+from raftsched.node.turns import Turns
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.ports import PeerNode
@@ -50,12 +51,6 @@ VERIFY_CPU_FRACTION = 0.25
 VIEW_EVERY_S = 1.0
 # While a call waits for the node's status or metrics, it checks this often whether the core thread is stalled.
 STALL_CHECK_EVERY_S = 0.25
-# After an iteration that has used this much CPU time, the core thread yields to the event loop for up to as long as
-# the iteration took. It also yields after the next one, which usually applies the creates that have waited meanwhile.
-YIELD_AFTER_S = 0.005
-LONGEST_YIELD_S = 0.25
-# The event loop has caught up when one of its iterations takes less than this.
-_IDLE_LOOP_S = 0.000_05
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
@@ -466,38 +461,16 @@ class Core:
         self._flush_to_loop()
 
     def _iterate_until_stopped(self) -> None:
-        busy_s = 0.0
+        turns = Turns(self._loop)
         while not self._stopping:
             self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
-            began_s, began_cpu_s = time.monotonic(), time.thread_time()
-            self._iterate()
-            took_s, cpu_s = time.monotonic() - began_s, time.thread_time() - began_cpu_s
-            previous_s, busy_s = busy_s, took_s if cpu_s > YIELD_AFTER_S else 0.0
-            if (busy_s or previous_s) and self._has_more_work:
-                self._yield_to_loop(min(busy_s + previous_s, LONGEST_YIELD_S))
+            turns.run_core(self._iterate)
+            if self._has_more_work:
+                turns.run_loop()
 
     @property
     def _has_more_work(self) -> bool:
         return self._wait_s == 0.0 or not self._inbox.empty() or not self.is_alone
-
-    def _yield_to_loop(self, at_most_s: float) -> None:
-        """Waits until the event loop has caught up.
-
-        The loop gives up the GIL in each system call, and gets it back from a busy thread only after the switch
-        interval. Beside a core thread that applies entries without a pause, it would not keep up even with heartbeats.
-        """
-        done = threading.Event()
-
-        def probe(previous_s: float) -> None:
-            now_s = time.monotonic()
-            if now_s - previous_s < _IDLE_LOOP_S:
-                done.set()
-            elif not done.is_set():
-                self._loop.call_soon(probe, now_s)
-
-        self._loop.call_soon_threadsafe(probe, 0.0)
-        done.wait(at_most_s)
-        done.set()
 
     def _open(self) -> None:
         wake = self._peers.wake
