@@ -13,7 +13,7 @@ from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile, lane_of
 from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import arrays, keys, rows
-from raftsched.store.arrays import Records
+from raftsched.store.arrays import Ints, Records
 from raftsched.store.due import ranges, reading
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_heads, job_table, profile_rows
@@ -77,6 +77,9 @@ def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False
         return QueueFigures(live, {}, now_ms)
     valid_ms, backlogs = live.latest_count
     if afresh or now_ms not in valid_ms:
+        if now_ms - len(valid_ms) in valid_ms:
+            # Other threads use the count that has just expired, instead of all counting at once.
+            live.latest_count = range(valid_ms.stop, valid_ms.stop + len(valid_ms)), backlogs
         count = _UnfiredEstimate(view, now_ms)
         backlogs = {
             name: Backlog(live.stats(name, now_ms).ready + round(jobs), count.since_ms[name])
@@ -134,16 +137,24 @@ class _UnfiredEstimate:
         for profile, count in zip(profile_keys, counts.values(), strict=True):
             self.by_profile[profile] = self.by_profile.get(profile, 0) + count * weight
         queues = arrays.ints(profile_rows.queues_of(self._view, profile_keys))
-        for queue, positions in arrays.positions_by_value(queues[arrays.ints(list(counts)).searchsorted(profiles)]):
+        queues = queues[arrays.ints(list(counts)).searchsorted(profiles)]
+        each = zip(arrays.counts_by_value(queues).items(), self._since_ms(entries, queues), strict=True)
+        for (queue, count), since_ms in each:
             name = profile_rows.interned_value(self._view, keys.QUEUE, queue).decode()
-            self.unfired[name] = self.unfired.get(name, 0) + len(positions) * weight
-            self.since_ms[name] = min(self._since_ms(entries.at(positions)), self.since_ms.get(name, keys.MAX_MS))
+            self.unfired[name] = self.unfired.get(name, 0) + count * weight
+            self.since_ms[name] = min(since_ms, self.since_ms.get(name, keys.MAX_MS))
 
-    def _since_ms(self, entries: ranges.Entries) -> int:
-        """Returns when the longest wait began. A job that was created with a past time waits since its creation."""
-        entries = entries.at(np.lexsort((entries.jobs, entries.due_ms)))
+    def _since_ms(self, entries: ranges.Entries, queues: Ints) -> list[int]:
+        """Returns when each queue's longest wait began, in order of the queues' ids. `queues` has each entry's.
+
+        A job that was created with a past time waits since its creation.
+        """
+        order = np.lexsort((entries.jobs, entries.due_ms, queues))
         # Ids ascend with the time of creation, so no job waits longer than one with a lower id that is due earlier.
-        entries = entries.at(entries.jobs == np.minimum.accumulate(entries.jobs))
+        # Each queue's ranks lie below those of the previous queue, which restarts the running minimum.
+        ranks = (np.sort(entries.jobs).searchsorted(entries.jobs) - queues * len(queues))[order]
+        entries = entries.at(order := order[ranks == np.minimum.accumulate(ranks)])
         job_rows = job_table.get_all(self._view, arrays.as_keys(entries.jobs))
         created_ms = arrays.ints([rows.number_at(job_row, rows.JOB_CREATED_MS) for job_row in job_rows])
-        return int(np.maximum(entries.due_ms, created_ms).min())
+        found = np.minimum.reduceat(np.maximum(entries.due_ms, created_ms), arrays.run_starts(queues[order]))
+        return [*found.tolist()]

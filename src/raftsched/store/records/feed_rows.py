@@ -111,7 +111,7 @@ class MixedSection(NamedTuple):
         return b"".join((_MIXED_SECTION.pack(_MIXED, self.type, *map(len, tail)), *tail))
 
 
-@lru_cache(maxsize=1_024)
+@lru_cache(maxsize=1 << 14)
 def _as_json(source: Source) -> bytes:
     return json.dumps(source).encode()
 

@@ -1,5 +1,6 @@
 """QueueService, through the client."""
 
+import random
 from datetime import timedelta
 
 import pytest
@@ -54,6 +55,18 @@ async def test_an_unfired_job_waits_since_the_later_of_its_due_time_and_its_crea
         harness.advance(seconds=10)
     found = {one.name: (one.ready, one.oldest_ready_age.total_seconds()) async for one in harness.client.queues()}
     assert found == {"default": (3, 27), "mail": (1, 10)}
+
+
+async def test_each_of_many_queues_has_the_age_of_its_own_longest_wait(harness: Harness) -> None:
+    rng, waits_s = random.Random(0), dict[str, list[int]]()
+    for left_s in range(100, 20, -2):
+        queue, delay_s = f"q{rng.randrange(8)}", rng.randint(-60, 20)
+        await harness.create(run_at=harness.now + timedelta(seconds=delay_s), queue=queue)
+        waits_s.setdefault(queue, []).append(left_s - max(delay_s, 0))
+        harness.advance(seconds=2)
+    harness.advance(seconds=20)
+    found = {one.name: (one.ready, one.oldest_ready_age.total_seconds()) async for one in harness.client.queues()}
+    assert found == {queue: (len(own), max(own)) for queue, own in waits_s.items()}
 
 
 async def test_a_small_queue_shows_behind_a_sampled_backlog(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
