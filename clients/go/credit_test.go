@@ -63,6 +63,15 @@ func TestThePrefetchCoversOneExchange(t *testing.T) {
 	}
 }
 
+func TestAWorkerThatABusyNodeLeavesIdleKeepsItsPrefetch(t *testing.T) {
+	for interval, want := range map[time.Duration]int{0: 4, 2 * time.Second: 4 + 15} {
+		s, st := connected(t, 4, 1)
+		s.stats, st.interval = statsOf(20, 200*time.Millisecond, 0), interval
+		s.step(uptime() + 10*time.Second)
+		equal(t, st.credit.total, want)
+	}
+}
+
 func TestAStalledWorkerWithdrawsCreditAndThenReleases(t *testing.T) {
 	s, st := connected(t, 1, 1)
 	s.running, s.lastBegun, s.stats = 1, uptime(), statsOf(1000, time.Microsecond, 0)

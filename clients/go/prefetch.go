@@ -9,6 +9,9 @@ const (
 	// The averages cover at most this many handlers, whose weight halves in each halfLife.
 	maxSamples = 1024
 	halfLife   = 2 * time.Second
+	// A busy node may leave a worker idle for many exchange intervals. If that ended the prefetch, the smaller leases
+	// would make the node busier still. So an idle worker's half-life is at least this many intervals.
+	idleIntervals = 8
 	// Only the recent handlers beyond this number let the prefetch grow faster than their count.
 	minSamples = 4
 	// The prefetch covers at least this much time, because a lease costs much more than a short handler.
@@ -48,8 +51,9 @@ func (h *handlerStats) isSlow(busy time.Duration) bool {
 	return h.samples >= 1 && busy.Seconds() > h.seconds
 }
 
-func (h *handlerStats) age(now time.Duration) {
-	h.samples *= math.Exp2(-float64(now-h.agedAt) / float64(halfLife))
+// age lets the averages lose weight. idleInterval is the home's exchange interval, or 0 if a handler is running.
+func (h *handlerStats) age(now, idleInterval time.Duration) {
+	h.samples *= math.Exp2(-float64(now-h.agedAt) / float64(max(halfLife, idleIntervals*idleInterval)))
 	h.agedAt = now
 }
 
@@ -81,6 +85,13 @@ func rampUp(samples float64) float64 {
 
 func (h *handlerStats) stallTime() time.Duration {
 	return min(max(time.Duration(stallFactor*h.seconds*float64(time.Second)), minStall), longestWait)
+}
+
+func (s *session) idleInterval() time.Duration {
+	if home := s.home(); s.running == 0 && home != nil {
+		return home.interval
+	}
+	return 0
 }
 
 // checkWaiting ends prefetching when the handlers turn slow.

@@ -181,7 +181,7 @@ func (s *session) valid(now time.Duration) bool { return now < s.validUntil-expi
 // step does everything that is due, and sets the timer for the next step.
 func (s *session) step(now time.Duration) {
 	s.wakeAt = never
-	s.stats.age(now)
+	s.stats.age(now, s.idleInterval())
 	// An early check lets the next exchange take progress and Started along.
 	if now >= min(s.checkAt, max(s.reportAt, s.checkedAt+checkInterval)) {
 		s.check(now)

@@ -242,6 +242,17 @@ test("the prefetch covers one exchange, and fades when no handler ends", (contex
   }
 });
 
+test("a worker that a busy node leaves idle keeps its prefetch", (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  const prefetch = new Prefetch();
+  for (let count = 0; count < 20; count++) prefetch.onHandlerEnd(200, 0, 0);
+  nowMs += 10_000;
+  assert.equal(prefetch.estimate(4, 2_000, 2_000).wanted, 15);
+  nowMs += 10_000;
+  assert.equal(prefetch.estimate(4, 2_000, 0).wanted, 0);
+});
+
 test("only a quiet home leaves a slot to each other stream", () => {
   const totals = (intervalMs, freeSlots) => {
     const streams = [1, 2, 3].map(() => ({ intervalMs, usesExchanges: true, credit: { total: 0 } }));

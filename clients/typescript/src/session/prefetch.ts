@@ -5,6 +5,11 @@ import { nowMs } from "./clock.js";
 /** The averages cover at most this many handlers, whose weight halves in each half-life. */
 const MAX_SAMPLES = 1_024;
 const HALF_LIFE_MS = 2_000;
+/**
+ * A busy node may leave a worker idle for many exchange intervals. If that ended the prefetch, the smaller leases would
+ * make the node busier still. So an idle worker's half-life is at least this many intervals.
+ */
+const IDLE_INTERVALS = 8;
 /** Only the recent handlers beyond this number let the prefetch grow faster than their count. */
 const MIN_SAMPLES = 4;
 /** The prefetch covers at least this much time, because a lease costs much more than a short handler. */
@@ -73,10 +78,11 @@ export class Prefetch {
   /**
    * Returns as `wanted` the number of executions that the slots finish in `coverMs`, provided that all of them are
    * likely to begin in time. The estimate fluctuates, so credit for up to `tolerated` is not withdrawn.
+   * `idleIntervalMs` is the home's exchange interval, or 0 if a handler is running.
    */
-  estimate(slots: number, coverMs: number): { wanted: number; tolerated: number } {
+  estimate(slots: number, coverMs: number, idleIntervalMs = 0): { wanted: number; tolerated: number } {
     const now = nowMs();
-    this.#samples *= 2 ** ((this.#agedMs - now) / HALF_LIFE_MS);
+    this.#samples *= 2 ** ((this.#agedMs - now) / Math.max(HALF_LIFE_MS, IDLE_INTERVALS * idleIntervalMs));
     this.#agedMs = now;
     const meanMs = Math.max(this.#meanMs, 0.001);
     const parallel = this.#gapMs > 0 ? Math.min(slots, meanMs / this.#gapMs) : slots;

@@ -330,9 +330,10 @@ export class Session {
   #demand(home: Stream): Demand {
     if (!this.#valid || this.#drain.signal.aborted || this.#watchdog.loopIsBlocked || this.#leases.ackBuffer.isFull)
       return { freeSlots: 0, wanted: 0, tolerated: 0 };
-    const { ackBuffer, freeSlots, longRunning } = this.#leases;
+    const { ackBuffer, freeSlots, longRunning, running } = this.#leases;
     const slots = Math.max(0, this.#settings.concurrency - longRunning);
-    const { wanted, tolerated } = this.#prefetch.estimate(slots, 1.25 * (home.intervalMs + 2 * ackBuffer.confirmMs));
+    const coverMs = 1.25 * (home.intervalMs + 2 * ackBuffer.confirmMs);
+    const { wanted, tolerated } = this.#prefetch.estimate(slots, coverMs, running.size > 0 ? 0 : home.intervalMs);
     // Outcomes must not pile up faster than the cluster confirms them.
     return { freeSlots, wanted: Math.max(0, wanted - ackBuffer.backlog(home)), tolerated };
   }

@@ -26,6 +26,9 @@ _MIN_SAMPLES = 32
 _RECENT_S = 1.0
 # Prefetching ends when no handler has finished for this long.
 _BURST_OVER_S = 2.0
+# A busy node may leave a worker idle for many exchange intervals. If that ended the prefetch, the smaller leases would
+# make the node busier still. So the time between two finished handlers is scaled down, until a burst lasts this many.
+_IDLE_INTERVALS = 8
 # How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, as they do below level
 # 6. It covers all handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
@@ -54,6 +57,8 @@ class CreditPolicy:
         self._finished = 0
         self._occupied_s = 0.0
         self._finished_s = clock()
+        # The exchange interval that `target` last got.
+        self._interval_s = 0.0
         # A number of handlers, and the slot time that they took. Both are scaled down as newer handlers are added.
         self._samples = 0.0
         self._samples_s = 0.0
@@ -85,7 +90,7 @@ class CreditPolicy:
         if not (count := finished - self._finished):
             return
         now_s = self._clock()
-        quiet_s = now_s - self._finished_s
+        quiet_s = self._quiet_s(now_s)
         self._recent = count + (self._recent * math.exp(-quiet_s / _RECENT_S) if quiet_s < _BURST_OVER_S else 0.0)
         samples = self._samples + count
         # The lower bound avoids divisions by zero. The upper one lets the mean recover soon after a very long handler.
@@ -95,6 +100,9 @@ class CreditPolicy:
         kept = min(1.0, max(wanted / samples, _MIN_COVER_S * self._concurrency / took_s))
         self._samples, self._samples_s = samples * kept, took_s * kept
         self._finished, self._occupied_s, self._finished_s = finished, occupied_s, now_s
+
+    def _quiet_s(self, now_s: float) -> float:
+        return (now_s - self._finished_s) / max(1, _IDLE_INTERVALS * self._interval_s / _BURST_OVER_S)
 
     def leased(self, shortest_run_timeout_ms: int) -> None:
         """Records that a lease has arrived. A timeout of 0 means none."""
@@ -119,7 +127,8 @@ class CreditPolicy:
         """Returns the current target, given the node's exchange interval and the time that it takes to confirm."""
         now_s, mean_s, wait_s = self._clock(), self.mean_handler_s, min(self._wait_s, _SLOW_HANDLER_S)
         slots = self._lowered if now_s < self._lowered_until_s else self._concurrency
-        if not 0 < mean_s < wait_s or now_s - self._finished_s >= _BURST_OVER_S:
+        self._interval_s = interval_s
+        if not 0 < mean_s < wait_s or self._quiet_s(now_s) >= _BURST_OVER_S:
             return slots
         # A slot that becomes free just after an exchange waits for the Confirm, the interval, and then the lease.
         cover_s = min(max(_COVER_MARGIN * (interval_s + 2 * confirm_s), _MIN_COVER_S), _WAIT_SHARE * wait_s)

@@ -99,3 +99,13 @@ def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() 
     assert policy.target() == 100
     policy.lower(1, least=200)
     assert policy.target() == 100
+
+
+def test_a_worker_that_a_busy_node_leaves_idle_keeps_its_prefetch() -> None:
+    load = Load(16)
+    target = load.run(0.21, 20).target(interval_s=2.0)
+    load.clock.now_s += 6
+    assert load.policy.target(interval_s=2.0) == target > 16
+    assert load.policy.target(interval_s=0.0) == 16
+    load.clock.now_s += 20
+    assert load.policy.target(interval_s=2.0) == 16
