@@ -98,7 +98,7 @@ class LeasePlanner:
         # The groups that the latest plan with leases has asked for.
         self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
-        self._to_fire = 0
+        self._expected = 0
         # Their pools, which are noted only while some worker is ejected.
         self._coming: set[HandlerPool] = set()
         self._is_stopped = False
@@ -123,7 +123,12 @@ class LeasePlanner:
 
     @property
     def may_have_work(self) -> bool:
-        return bool(self._to_fire or self._awake_groups())
+        return bool(self._expected or self._awake_groups())
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the latest plan has left out streams for lack of room, and has got most of what it asked for."""
+        return self._full_since_s < math.inf and 2 * self.granted >= self._likely
 
     def worker_slots(self) -> report_pb2.WorkerSlots:
         """Returns what the streams' credit has shown about the size of their workers."""
@@ -275,7 +280,7 @@ class LeasePlanner:
             queue, handler, namespace = profile.queue, profile.handler, profile.namespace
             if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH or not self._machine.served_queues():
                 continue
-            self._to_fire += count
+            self._expected += count
             if self._machine.ejections:
                 self._coming.add(HandlerPool(queue, handler))
             groups = self._groups.get(queue, {}).values()
@@ -324,8 +329,8 @@ class LeasePlanner:
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
         room, retries = _Room(limit, unpaced_limit), 0
-        if 2 * self.granted < self._likely:
-            # The streams that the previous plan left out have waited for a limit, and not for this node.
+        if not self.is_full:
+            # Any streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
         groups = self._awake_groups()
         self._caps = lease_caps(self._machine, groups, now_s)
@@ -367,7 +372,7 @@ class LeasePlanner:
         self._likely, self.granted = limit - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
-        self._to_fire = 0
+        self._expected = 0
         return proposals
 
     def _leaves_probe(self, group: Group, now_s: float) -> bool:
@@ -465,13 +470,12 @@ class LeasePlanner:
         return sorted(awake, key=attrgetter("served_s"))
 
     def _with_free_slots(self, groups: Sequence[Group]) -> dict[str, list[Group]]:
-        """Returns, by queue, the groups that could start one of its executions at once."""
+        """Returns, for each queue with several groups, those that could start one of its executions at once."""
         found: dict[str, list[Group]] = {}
         for group in groups:
-            for queue in group.queues:
-                if self._machine.leasable(queue, group.handlers) and any(
-                    one.free_slots for one in self._in_pools(group)
-                ):
+            shared = [queue for queue in group.queues if len(self._groups[queue]) > 1]
+            for queue in shared if shared and any(one.free_slots for one in self._in_pools(group)) else ():
+                if self._machine.leasable(queue, group.handlers):
                     found.setdefault(queue, []).append(group)
         return found
 

@@ -9,13 +9,16 @@ from raftsched.dispatch.stream_groups import LEASE_LIMIT
 FEW_STREAMS = 8
 # A stream counts as busy for one interval and this long after its last lease or report, and a sender for this long.
 BUSY_FOR_S = 1.0
+# With rounds this long, idle streams count too. Without an interval, their workers would repeat unanswered heartbeats.
+_ALL_BUSY_FROM_S = 0.5
 # Each busy stream lengthens the exchange interval by at least this much. So a node gets about the same number of
 # messages a second from a fleet of any size, and each message carries more executions as the fleet grows.
 INTERVAL_PER_STREAM_S = 0.0006
 LONGEST_INTERVAL_S = 2.0
 # Rounds of this duration double the `slowdown`.
 _DOUBLING_S = 0.05
-# The slowdown stretches the interval to at most this many rounds, plus a time that a worker's prefetch covers.
+# The slowdown stretches the interval to at most this many rounds, plus a time that a worker's prefetch covers. That
+# keeps slots from idling. While rounds are full, slots idle anyway, and fewer messages let the node fill more of them.
 _MOST_ROUNDS, _COVERED_S = 3, 0.25
 # How long a batch of a backlog should take to apply. A sender waits for one such batch, and a heartbeat for a few.
 BATCH_S, BATCH_BESIDE_SENDERS_S = 0.5, 0.15
@@ -77,17 +80,19 @@ class Pacing:
         """The factor by which the node thins out its messages with workers. It is 1 while rounds take no time."""
         return 1 + self._round_s / _DOUBLING_S
 
-    def interval_for(self, streams: int) -> float:
+    def interval_for(self, streams: int, *, is_full: bool = False) -> float:
         """Returns the exchange interval for this many busy streams, in seconds."""
         least_s = max(0, streams - FEW_STREAMS) * INTERVAL_PER_STREAM_S
-        stretched_s = min(least_s * self.slowdown, _MOST_ROUNDS * self._round_s + _COVERED_S)
+        stretched_s = min(least_s * self.slowdown, math.inf if is_full else _MOST_ROUNDS * self._round_s + _COVERED_S)
         return min(max(least_s, stretched_s), LONGEST_INTERVAL_S)
 
-    def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
+    def set_interval(self, now_s: float, *, has_backlog: bool, is_full: bool = False, open_streams: int = 0) -> None:
+        """`is_full` says whether the latest round lacked the room for some stream's lease."""
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
+        streams = max(len(self._busy_s), open_streams if self._round_s > _ALL_BUSY_FROM_S else 0)
         # An interval of 0 invites workers to spread their credit over all nodes, which suits only lone jobs.
-        self.interval_ms = max(int(self.interval_for(len(self._busy_s)) * 1000), int(has_backlog))
+        self.interval_ms = max(int(self.interval_for(streams, is_full=is_full) * 1000), int(has_backlog))
 
     def batch_s(self, now_s: float) -> float:
         return BATCH_BESIDE_SENDERS_S if now_s < self.sent_s + BUSY_FOR_S else BATCH_S

@@ -57,6 +57,17 @@ class _Round:
     is_measured: bool = True
 
 
+@dataclass(slots=True)
+class _Creates:
+    """The creates since the last poll."""
+
+    proposals: list[Proposal] = field(default_factory=list)
+    # The longest of their timeouts.
+    timeout_s: float = 0.0
+    # Whether any of them `depends_on_reports`. Then none overtakes, which keeps the order of a call's sends.
+    follow_reports: bool = False
+
+
 class Rounds:
     """Collects the commands, and begins the rounds. Only the core thread changes it.
 
@@ -77,11 +88,7 @@ class Rounds:
         self._waiting: dict[str, list[Proposal]] = {}
         # When the first of them arrived that is not a heartbeat, and when they must be proposed. Infinite without any.
         self._waiting_since_s = self._due_s = math.inf
-        # The creates since the last poll, and the longest of their timeouts.
-        self._creates: list[Proposal] = []
-        self._creates_timeout_s = 0.0
-        # Whether any of them `depends_on_reports`. Then none overtakes, which keeps the order of a call's sends.
-        self._creates_follow_reports = False
+        self._creates = _Creates()
         # The creates in flight whose jobs no plan has expected, by the identity of their command.
         self._unplanned: dict[int, Proposal] = {}
         self._in_flight: list[_Round] = []
@@ -109,9 +116,9 @@ class Rounds:
             return self.add(as_create_many(proposal), timeout_s)
         now_s = self._clock.monotonic()
         if operation == "create_many":
-            self._creates.append(proposal)
-            self._creates_follow_reports |= depends_on_reports(command)
-            self._creates_timeout_s, self.pacing.sent_s = max(self._creates_timeout_s, timeout_s), now_s
+            self._creates.proposals.append(proposal)
+            self._creates.follow_reports |= depends_on_reports(command)
+            self._creates.timeout_s, self.pacing.sent_s = max(self._creates.timeout_s, timeout_s), now_s
             return True
         if command.session and self._machine.has_leases_of(command):
             # The restriction to one session would change nothing, and would keep the command from being merged.
@@ -143,7 +150,7 @@ class Rounds:
         self.wakes_for_work = self.wakes_for_heartbeats = False
         began_s = [one.began_s for one in self._in_flight if not one.is_flush]
         if began_s and (wait_s := began_s[-1] + self._patience_s(now_s) - now_s) > 0:
-            if self._creates_follow_reports:
+            if self._creates.follow_reports:
                 self.flush()
             self._propose_creates(are_planned=False)
             return wait_s
@@ -182,7 +189,7 @@ class Rounds:
 
     def _plan(self, now_s: float) -> list[Proposal]:
         planner, pacing = self.planner, self.pacing
-        for one in (*self._unplanned.values(), *self._creates):
+        for one in (*self._unplanned.values(), *self._creates.proposals):
             planner.expect(one.command.create_many)
         self._unplanned.clear()
         return planner.plan_slots() + planner.plan(pacing.lease_limit(now_s), pacing.unpaced_limit, pacing.slowdown)
@@ -208,15 +215,14 @@ class Rounds:
         return merge(operation, waiting, lambda one: self._submit(*one, timeout_s=TIMEOUT_S))
 
     def _propose_creates(self, *, are_planned: bool) -> None:
-        if not self._creates:
+        if not self._creates.proposals:
             return
-        creates, timeout_s, follow_reports = self._creates, self._creates_timeout_s, self._creates_follow_reports
-        self._creates, self._creates_timeout_s, self._creates_follow_reports = [], 0.0, False
-        for one in self._merge("create_many", creates):
-            one.command.create_many.follows_reports = follow_reports
+        creates, self._creates = self._creates, _Creates()
+        for one in self._merge("create_many", creates.proposals):
+            one.command.create_many.follows_reports = creates.follow_reports
             if not are_planned:
                 self._unplanned[id(one.command)] = one
-            self._submit(one.command, one.ops, partial(self._on_created, one), timeout_s=timeout_s)
+            self._submit(one.command, one.ops, partial(self._on_created, one), timeout_s=creates.timeout_s)
 
     def _on_created(self, creates: Proposal, result: Result) -> None:
         self._unplanned.pop(id(creates.command), None)
@@ -235,11 +241,13 @@ class Rounds:
         self._in_flight.remove(own)
         for finish in own.finished:
             finish()
-        now_s, pacing = self._clock.monotonic(), self.pacing
+        now_s, pacing, planner = self._clock.monotonic(), self.pacing, self.planner
+        pacing.leases.note(planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
         if own.is_measured:
             # Messages also wait for the event loop, once in each direction.
             ended_s = now_s + 2 * pacing.loop_lag_s
             pacing.note_round(ended_s - own.began_s)
-            pacing.leases.note(self.planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
             self.load.round_ended(ended_s - own.awaited_since_s, pacing.interval_ms, now_s)
-        pacing.set_interval(now_s, has_backlog=self.planner.has_backlog())
+        pacing.set_interval(
+            now_s, has_backlog=planner.has_backlog(), is_full=planner.is_full, open_streams=planner.stream_count
+        )

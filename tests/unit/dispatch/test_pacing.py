@@ -20,6 +20,21 @@ def test_the_interval_follows_the_busy_streams_and_the_rounds(streams: int, roun
     assert pacing.interval_ms == 0
 
 
+@pytest.mark.parametrize(
+    ("busy", "round_s", "is_full", "interval_ms"), [(500, 0.2, True, 1_476), (0, 0.2, False, 0), (0, 1, False, 2_000)]
+)
+def test_a_node_that_is_the_bottleneck_thins_out_messages_further(
+    busy: int, round_s: float, is_full: bool, interval_ms: int
+) -> None:
+    pacing = Pacing()
+    for _ in range(50):
+        pacing.note_round(round_s)
+    for stream in range(busy):
+        pacing.note_busy(stream, 0.0)
+    pacing.set_interval(1.0, has_backlog=False, is_full=is_full, open_streams=500)
+    assert pacing.interval_ms == pytest.approx(interval_ms, rel=0.01)
+
+
 def test_batches_shrink_on_a_slow_node_and_beside_senders_and_then_recover() -> None:
     def limit_after(each_s: float, now_s: float) -> int:
         for _ in range(50):

@@ -46,7 +46,7 @@ class _PlannerOfLevel5(LeasePlanner):
     _registers_pools = False
 
     def plan(self, limit: int = LEASE_LIMIT, unpaced_limit: int = LEASE_LIMIT, slowdown: float = 1.0) -> list[Proposal]:
-        count, leases = self._to_fire, super().plan(limit, unpaced_limit, slowdown)
+        count, leases = self._expected, super().plan(limit, unpaced_limit, slowdown)
         if not count or self._is_stopped:
             return leases
         # All shards are named, because a job's shard follows from its id, which is not assigned yet.
