@@ -128,7 +128,9 @@ class CreditPolicy:
         now_s, mean_s, wait_s = self._clock(), self.mean_handler_s, min(self._wait_s, _SLOW_HANDLER_S)
         slots = self._lowered if now_s < self._lowered_until_s else self._concurrency
         self._interval_s = interval_s
-        if not 0 < mean_s < wait_s or self._quiet_s(now_s) >= _BURST_OVER_S:
+        if self._quiet_s(now_s) >= _BURST_OVER_S:
+            self._recent = 0.0
+        if not 0 < mean_s < wait_s or not self._recent:
             return slots
         # A slot that becomes free just after an exchange waits for the Confirm, the interval, and then the lease.
         cover_s = min(max(_COVER_MARGIN * (interval_s + 2 * confirm_s), _MIN_COVER_S), _WAIT_SHARE * wait_s)

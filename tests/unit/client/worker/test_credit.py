@@ -106,6 +106,7 @@ def test_a_worker_that_a_busy_node_leaves_idle_keeps_its_prefetch() -> None:
     target = load.run(0.21, 20).target(interval_s=2.0)
     load.clock.now_s += 6
     assert load.policy.target(interval_s=2.0) == target > 16
-    assert load.policy.target(interval_s=0.0) == 16
+    assert load.policy.target(interval_s=0.0) == load.policy.target(interval_s=2.0) == 16
+    load.run(0.21, 20)
     load.clock.now_s += 20
     assert load.policy.target(interval_s=2.0) == 16
