@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.internal.v1.command_pb2 import CreateJobs, Fire
+from raftsched.dispatch.fire_loop import let_create_fire
+from raftsched.internal.v1.command_pb2 import Command, CreateJobs, Fire
 from raftsched.model import levels
 from raftsched.state.commands import fire
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node, create_command
+from tests.unit.state.support.parents import CHILDREN, Parent
 
 
 def firing(create: CreateJobs, below: int = 1_000) -> CreateJobs:
@@ -54,6 +56,12 @@ def test_due_jobs_never_reach_the_stored_index(node: Node) -> None:
     node.do(firing(due_at(0, -1, 0)))
     assert fired_jobs(node) == [2, 1, 3]
     assert node.store.tables.due not in node.store.written
+
+
+def test_children_are_ready_as_soon_as_they_are_spawned(node: Node) -> None:
+    let_create_fire(command := Command(spawn_children=Parent(node).page(3, "")))
+    node.do(command.spawn_children)
+    assert node.machine.ready_by_queue[CHILDREN] == 3
 
 
 def test_older_due_jobs_go_first_and_steady_creates_catch_up(node: Node) -> None:
