@@ -38,7 +38,9 @@ def tripped(world: World, one: Execution | Job) -> list[Circuit]:
     """Returns the node's paced and open circuits that cover this work."""
     limits, view = world.node.machine.queues.limits, world.node.machine.view()
     names = (keys.QUEUE, "default"), (keys.TENANT, one.spec.tenant), (keys.HANDLER, one.spec.handler)
-    ids = [view.get(view.tables.interned, keys.interned(*name)) for name in names]
+    ids = [
+        view.get(view.tables.interned, keys.interned(*name)) for name in (*names, (keys.NAMESPACE, one.spec.namespace))
+    ]
     slots = lane_slots(*(keys.unpack_small_id(packed) if packed else 0 for packed in ids))
     return [*filter(None, map(limits.circuits.tripped.get, slots))]
 

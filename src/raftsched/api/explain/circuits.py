@@ -20,7 +20,7 @@ def strictest_circuit(ctx: ExplainContext, profile: Profile) -> tuple[str, Circu
         queue_slot(profile.queue): f"queue {settings.queue}",
         tenant_slot(profile.tenant): f"tenant {settings.tenant}",
         handler_slot(profile.handler): f"handler {settings.handler}",
-        pair_slot(profile.tenant, profile.handler): f"handler {settings.handler}{of_tenant}",
+        pair_slot(profile.tenant, profile.handler, profile.namespace): f"handler {settings.handler}{of_tenant}",
     }
     found = [(owner, circuit) for slot, owner in owners.items() if (circuit := tripped.get(slot))]
     return min(found, key=lambda one: (not one[1].opened_ms, one[1].rate), default=None)

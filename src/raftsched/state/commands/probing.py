@@ -104,7 +104,10 @@ def _candidates(context: ApplyContext, session: int, queue: int, handlers: Handl
 
 def _is_left_to_others(context: ApplyContext, profile: Profile) -> bool:
     since_ms = context.now_ms - _UNCLAIMED_MS
-    circuits = map(context.limits.circuits.tripped.get, lane_slots(profile.queue, profile.tenant, profile.handler))
+    circuits = map(
+        context.limits.circuits.tripped.get,
+        lane_slots(profile.queue, profile.tenant, profile.handler, profile.namespace),
+    )
     return any(one and one.opened_ms and content_at(one, since_ms) < EXECUTION for one in circuits)
 
 

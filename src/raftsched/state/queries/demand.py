@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import reduce
 
-from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.circuits import pair_parts
+from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import RATE_WINDOW_MS, Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.store import keys
@@ -34,8 +35,10 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
     """
     taken: Counter[int] = Counter()
     total = 0
+    # A lane's key may lack its namespace, so a tenant's handler counts as failing if it does in any namespace.
+    failing = {pair_parts(slot) for slot in limits.circuits.tripped.copy() if slot < 0}
     for lane, count in waiting:
-        capacities = _capacities(lane, limits, now_ms)
+        capacities = _capacities(lane, limits, failing, now_ms)
         admitted = min([count, *(capacity - taken[slot] for slot, capacity in capacities.items())])
         if admitted > 0:
             taken.update(dict.fromkeys(capacities, admitted))
@@ -45,20 +48,15 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
     return total
 
 
-def _capacities(lane: bytes, limits: Limits, now_ms: int) -> dict[int, int]:
+def _capacities(lane: bytes, limits: Limits, failing: set[tuple[int, int]], now_ms: int) -> dict[int, int]:
     """Returns the remaining capacity of each limit that applies to the lane, by the limit's slot."""
     handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
     tenant = keys.unpack_small_id(lane[lane_keys.LANE_TENANT])
-    slots = (
-        queue_slot(lane_keys.lane_queue(lane)),
-        tenant_slot(tenant),
-        handler_slot(handler),
-        pair_slot(tenant, handler),
-    )
+    slots = queue_slot(lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
     capacities = {
         slot: capacity for slot in slots if (capacity := limits.configured_capacity(slot, now_ms)) is not None
     }
-    if any(slot in limits.circuits.tripped for slot in slots):
+    if (tenant, handler) in failing or any(slot in limits.circuits.tripped for slot in slots):
         # Probes and the recovery need the slots that the handler had when it began to fail.
         baseline = limits.circuits.baselines.get(slot := handler_slot(handler))
         capacities[_FAILING | slot] = max(1, (baseline.most_leased if baseline else 0) - limits.leased(slot))

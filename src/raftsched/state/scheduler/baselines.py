@@ -7,6 +7,7 @@ batch occupies many more slots when the failures begin.
 
 import numpy as np
 
+from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.circuits import Circuits
 from raftsched.state.scheduler.limits import handler_slot
 from raftsched.store import arrays
@@ -55,29 +56,30 @@ def at_failure(circuits: Circuits, handler: int, leased: int) -> Baseline:
     return baseline
 
 
-def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: int) -> None:
-    """Counts one or more successes that no circuit has slowed. `handlers` has the handler id of each."""
-    order = arrays.stable_order(handlers)
+def measure(circuits: Circuits, profiles: ProfileColumns, ended: ExecutionBatch, now_ms: int) -> None:
+    """Counts one or more successes that no circuit has slowed."""
+    order = arrays.stable_order(handlers := profiles["handler"])
     starts = arrays.run_starts(handlers[order])
     firsts, counts = order[starts], arrays.run_lengths(starts, order.size)
     earliest_ms = np.minimum.reduceat(ended["leased_ms"][order], starts)
-    columns = handlers[firsts], counts, earliest_ms, ended.records["session"][firsts]
+    columns = handlers[firsts], counts, earliest_ms, ended.records["session"][firsts], profiles["namespace"][firsts]
     changed = {}
-    for handler, count, leased_ms, session in zip(*map(np.ndarray.tolist, columns), strict=True):
+    for handler, count, leased_ms, session, namespace in zip(*map(np.ndarray.tolist, columns), strict=True):
         slot = handler_slot(handler)
         changed[slot] = circuits.baselines.get(slot) or Baseline()
-        _add(changed[slot], count, leased_ms, session, now_ms)
+        changed[slot].session, changed[slot].namespace = session, namespace
+        _add(changed[slot], count, leased_ms, now_ms)
     circuits.put_baselines(changed)
 
 
-def _add(baseline: Baseline, count: int, leased_ms: int, session: int, now_ms: int) -> None:
+def _add(baseline: Baseline, count: int, leased_ms: int, now_ms: int) -> None:
     # After a clock rewind, both earlier times may be in the future.
     run_ms = max(0, now_ms - leased_ms)
     work, busy_ms = baseline.work + 1000 * count, baseline.busy_ms + min(run_ms, abs(now_ms - baseline.at_ms))
     if busy_ms > (window_ms := max(_WINDOW_MS, _WINDOW_RUNS * run_ms)):
         work, busy_ms = work * window_ms // busy_ms, window_ms
     baseline.work, baseline.busy_ms, baseline.successes = work, busy_ms, baseline.successes + count
-    baseline.at_ms, baseline.session, baseline.run_ms = now_ms, session, run_ms
+    baseline.at_ms, baseline.run_ms = now_ms, run_ms
     reports = min(baseline.successes - count + 1, _MEAN_REPORTS)
     baseline.mean_run_ms += (run_ms - baseline.mean_run_ms) // reports
 

@@ -36,9 +36,9 @@ def rotate_ages(lanes: Lanes, allowance: Allowance) -> None:
                 lanes.oldest[own] = np.roll(lanes.oldest[own], _position(circuit, len(own)))
 
 
-def choose(allowance: Allowance, queue: int, tenant: int, handler: int, entries: Entries) -> bytes:
-    """Returns the entry of a lane's probe, or nothing if no breaker of the lane is open."""
-    for circuit in map(allowance.circuits.get, lane_slots(queue, tenant, handler)):
+def choose(allowance: Allowance, place: tuple[int, int, int, int], entries: Entries) -> bytes:
+    """Returns the entry of a probe, or nothing if no breaker is open. `place` has the arguments of `lane_slots`."""
+    for circuit in map(allowance.circuits.get, lane_slots(*place)):
         if circuit and circuit.opened_ms:
             start = ENTRY_BYTES * _position(circuit, len(entries) // ENTRY_BYTES)
             return bytes(entries[start : start + ENTRY_BYTES])

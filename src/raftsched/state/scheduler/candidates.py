@@ -153,7 +153,7 @@ class Window:
             self.throttle_tenant(queue)
             return {}
         for group in self._paced:
-            lane, slot = group.keyless_lane, pair_slot(queue.tenant, group.handler_id)
+            lane, slot = group.keyless_lane, pair_slot(queue.tenant, group.handler_id, group.namespace_id)
             if slot in allowance.limited and queue.is_open(lane) and not allowance.left(slot):
                 self.ready.throttle_lane(queue, lane)
                 self._wait(slot, (self.ready.unthrottle_lane_of, lane | queue.tenant))

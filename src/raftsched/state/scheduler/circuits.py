@@ -30,7 +30,7 @@ _EXPIRY_STEP_MS = 60_000
 
 def pair_parts(slot: int) -> tuple[int, int]:
     """Returns the tenant and the handler of a `pair_slot`."""
-    return ~slot & 0xFFFF_FFFF, ~slot >> 32
+    return ~slot & 0xFFFF_FFFF, ~slot >> 32 & 0xFFFF_FFFF
 
 
 def _expiry_ms(circuit: Circuit) -> int:

@@ -26,7 +26,7 @@ from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues.ready_blocks import LARGE_LANE
 
 _TERMS = ["concurrency_key", "concurrency_limit", "concurrency_rate"]
-_LIMITED = ["queue", "tenant", "handler"]
+_LIMITED = ["queue", "tenant", "handler", "namespace"]
 
 
 class KeyedWinners:

@@ -13,12 +13,10 @@ import numpy as np
 from raftsched.state.scheduler.limits import Allowance, handler_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
-from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
+from raftsched.state.scheduler.shares.ledgers import Resource, hashed, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
-
-_ID_MASK = (1 << 32) - 1
 
 
 class _Scope(NamedTuple):
@@ -118,9 +116,12 @@ class LimitedLanes:
     def _find_scopes(self) -> Iterator[_Scope]:
         lanes = self._lanes
         if self._allowance.paced_handlers:
-            pairs = lanes.handler << 32 | lanes.tenant
-            pairs *= arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
-            yield from self._scope(Resource.RATE, pairs, lambda pair: pair_slot(pair & _ID_MASK, pair >> 32 & _ID_MASK))
+            is_paced = arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
+            # All other lanes get the id 0 and the slot 0, which has no limit.
+            ids = (hashed(lanes.namespace) + (lanes.handler << 32 | lanes.tenant)) * is_paced
+            columns = (one[is_paced].tolist() for one in (lanes.tenant, lanes.handler, lanes.namespace))
+            slots = {0: 0} | dict(zip(ids[is_paced].tolist(), map(pair_slot, *columns), strict=True))
+            yield from self._scope(Resource.RATE, ids, slots.__getitem__)
         yield from self._scope(Resource.HANDLER, lanes.handler, handler_slot)
         yield from self._scope(Resource.TENANT, lanes.tenant, tenant_slot)
         yield from self._scope(Resource.QUEUE, lanes.queue, queue_slot)

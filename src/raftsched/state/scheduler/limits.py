@@ -16,7 +16,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from heapq import nsmallest
 from itertools import filterfalse
-from operator import attrgetter, invert
+from operator import attrgetter
 
 import numpy as np
 
@@ -69,14 +69,17 @@ def keys_among(slots: Iterable[int]) -> list[int]:
     return [slot - _KEY for slot in slots if slot > _KEY]
 
 
-def pair_slot(tenant: int, handler: int) -> int:
-    """Returns the slot of one tenant's executions of one handler. It is negative, so it equals no other slot."""
-    return ~(handler << 32 | tenant)
+def pair_slot(tenant: int, handler: int, namespace: int) -> int:
+    """Returns the slot of one tenant's executions of one handler. It is negative, so it equals no other slot.
+
+    Each namespace has its own pairs, because its handlers may call other services, on other workers.
+    """
+    return ~(namespace << 64 | handler << 32 | tenant)
 
 
-def lane_slots(queue: int, tenant: int, handler: int) -> tuple[int, ...]:
+def lane_slots(queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, ...]:
     """Returns the slots whose limits and circuits cover a lane, the most specific first."""
-    return pair_slot(tenant, handler), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
+    return pair_slot(tenant, handler, namespace), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
 
 
 def owner_of(slot: int) -> int:
@@ -258,11 +261,14 @@ class Limits:
         handlers, tenants = profiles["handler"], profiles["tenant"]
         columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
         found = [(slot, own) for column in columns for slot, own in arrays.positions_by_value(column) if slot in wanted]
-        # A pair's slot needs 65 bits, so the column has its complement.
-        pairs = handlers << 32 | tenants
-        is_wanted = bytes(map(wanted.__contains__, map(invert, pairs.view("u8").tolist())))
-        (covered,) = np.frombuffer(is_wanted, np.bool_).nonzero()
-        by_pair = {~(pair % (1 << 64)): covered[own] for pair, own in arrays.positions_by_value(pairs[covered])}
+        by_pair: dict[int, Ints] = {}
+        for namespace, positions in arrays.positions_by_value(profiles["namespace"]):
+            # A pair's slot does not fit into 64 bits, so the column has its distance from the namespace's first slot.
+            pairs, slot_at = (handlers << 32 | tenants)[positions], pair_slot(0, 0, namespace).__sub__
+            is_wanted = bytes(map(wanted.__contains__, map(slot_at, pairs.view("u8").tolist())))
+            (covered,) = np.frombuffer(is_wanted, np.bool_).nonzero()
+            for pair, own in arrays.positions_by_value(pairs[covered]):
+                by_pair[slot_at(pair % (1 << 64))] = positions[covered[own]]
         return found + sorted(by_pair.items())
 
     def _charge_circuits(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:

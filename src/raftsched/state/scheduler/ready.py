@@ -251,6 +251,7 @@ class ReadyQueue:
             rate_of(rate) if rate else None,
             lanes.is_large(group),
             handler_id=handler,
+            namespace_id=namespace,
             packed_ids=_TWO_IDS.pack(handler, namespace),
         )
 

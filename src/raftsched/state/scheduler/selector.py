@@ -178,8 +178,8 @@ class Selector:
         self, ready: TenantQueues, queue: TenantQueue, group: LaneGroup, lane: int, count: int
     ) -> Entries:
         """Like `ready.pop`, but an open circuit breaker may choose another execution than the oldest."""
-        place = ready.queue, queue.tenant, group.handler_id
-        if count == 1 and (probe := breaker_probes.choose(self._allowance, *place, queue.lanes[lane])):
+        place = ready.queue, queue.tenant, group.handler_id, group.namespace_id
+        if count == 1 and (probe := breaker_probes.choose(self._allowance, place, queue.lanes[lane])):
             return ready.remove(queue.tenant, lane, probe)
         return ready.pop(queue, group, lane, count)
 

@@ -35,9 +35,10 @@ class Baseline:
     retries: int = 0
     # The failures that have passed as usual since the latest slowed or retried success.
     excused: int = 0
-    # The latest success: its time, its session, and the time from its lease to its report.
+    # The latest success: its time, its session, its namespace's id, and the time from its lease to its report.
     at_ms: int = 0
     session: int = 0
+    namespace: int = 0
     run_ms: int = 0
     # A moving average of `run_ms`.
     mean_run_ms: int = 0

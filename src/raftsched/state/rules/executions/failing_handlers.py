@@ -2,7 +2,7 @@
 
 scheduler/circuits.py explains the terms. A failure counts in these circuits:
 
-* that of its *pair*, the executions of one tenant and handler;
+* that of its *pair*, the executions of one tenant and handler. Each namespace has tenants of its own here;
 * that of its handler, unless the pair has tripped. It trips only on the failures of several tenants, so it catches an
   outage that hits thousands of tenants with one job each, but ignores one tenant's bad jobs;
 * those of its queue and its tenant, if their limits have a circuit breaker. These open, but never pace.
@@ -103,7 +103,7 @@ def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
         if is_slowed.any():
             ended, columns = ended.where(~is_slowed), columns.take((~is_slowed).nonzero()[0])
     if ended:
-        baselines.measure(circuits, columns["handler"], ended, context.now_ms)
+        baselines.measure(circuits, columns, ended, context.now_ms)
 
 
 def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColumns) -> Mask:
@@ -161,6 +161,12 @@ def _took_time(context: ApplyContext, leased_ms: int) -> bool:
 def _is_clear(circuit: Circuit, lead: int) -> bool:
     """Whether the candidate with this lead has nearly all of the circuit's failures: seven in eight."""
     return 4 * lead >= 3 * circuit.failures
+
+
+def _is_of_one_worker(circuit: Circuit, baseline: Baseline, namespace: int, now_ms: int) -> bool:
+    """Whether one worker has nearly all of the failures, while another has just succeeded in this namespace."""
+    is_peer = baseline.session != circuit.session and baseline.namespace == namespace
+    return is_peer and 0 <= now_ms - baseline.at_ms < _REPORT_MS and _is_clear(circuit, circuit.session_lead)
 
 
 def _vote(candidate: int, lead: int, voted: int) -> tuple[int, int]:
@@ -247,7 +253,7 @@ class _FailureCounter:
         """Counts one failure, and returns whether it is spared."""
         session, token, leased_ms, attempt, is_first = lease
         now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
-        slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler)]
+        slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler, settings.namespace)]
         if self._limits.breakers:
             slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
         pool = HandlerPool(settings.source.queue, settings.source.handler)
@@ -255,7 +261,7 @@ class _FailureCounter:
         # If most of a pool fails, that is an outage until another worker succeeds.
         is_ejected = ejection is not None and (ejection.others_succeed or not ejection.is_partial)
         is_usual = attempt < settings.message.max_attempts and usual_failures.excuse(self._circuits, handler, attempt)
-        is_spared = False
+        is_spared, voter = False, (settings.namespace << 32 | tenant) % (1 << 63)
         for slot in slots:
             circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()
             if circuit.opened_ms:
@@ -270,21 +276,19 @@ class _FailureCounter:
             circuit.streak += 1
             circuit.failures += 1
             circuit.session, circuit.session_lead = _vote(circuit.session, circuit.session_lead, session)
-            circuit.tenant, circuit.tenant_lead = _vote(circuit.tenant, circuit.tenant_lead, tenant)
+            circuit.tenant, circuit.tenant_lead = _vote(circuit.tenant, circuit.tenant_lead, voter)
             baseline, slack = self._handler(handler)
             # The bound lets a few successes end a pace, however long the outage was.
             circuit.score = min(circuit.score + 1, MIN_FAILURES + slack)
             is_of_one_tenant = slot == of_handler and _is_clear(circuit, circuit.tenant_lead)
-            if circuit.score >= MIN_FAILURES and not circuit.opened_ms and not is_of_one_tenant:
+            may_trip = circuit.score >= MIN_FAILURES and not circuit.opened_ms and not is_of_one_tenant
+            if may_trip and not _is_of_one_worker(circuit, baseline, settings.namespace, now_ms):
                 may_pace = slot in (of_handler, of_pair) and _took_time(self._context, leased_ms)
                 self._trip_if_due(slot, circuit, baseline, slack, may_pace=may_pace)
         return is_spared
 
     def _trip_if_due(self, slot: int, circuit: Circuit, baseline: Baseline, slack: int, *, may_pace: bool) -> None:
         context, now_ms = self._context, self._context.now_ms
-        has_healthy_peer = baseline.session != circuit.session and 0 <= now_ms - baseline.at_ms < _REPORT_MS
-        if has_healthy_peer and _is_clear(circuit, circuit.session_lead):
-            return
         if baseline.successes and now_ms - circuit.streak_ms > _REPORT_MS + 2 * baseline.run_ms:
             # Any success would have been reported by now.
             slack = 0

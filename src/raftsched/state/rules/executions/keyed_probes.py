@@ -26,7 +26,7 @@ def set_aside(context: ApplyContext, profile: Profile, probe: SetAside, first_be
     circuits = context.limits.circuits
     if not context.ready.key_queues.has_waiters(profile.concurrency_key):
         return probe.usual_delay_ms
-    for slot in lane_slots(profile.queue, profile.tenant, profile.handler):
+    for slot in lane_slots(profile.queue, profile.tenant, profile.handler, profile.namespace):
         if (circuit := circuits.tripped.get(slot)) and circuit.opened_ms and probe.token > circuit.token:
             others = [one for one in circuit.set_aside if one.execution != probe.execution]
             delay_ms = max(probe.usual_delay_ms, min(_STEP_MS * (len(others) + 1), _LONGEST_MS))

@@ -39,9 +39,9 @@ def counted(context: ApplyContext, ended: ExecutionBatch) -> list[int]:
         or one.handler not in healthy
         or by_tenant[one.handler, tenant] > 1
         or by_session[one.handler, session] > 1
-        or pair_slot(tenant, one.handler) in circuits.by_slot
+        or pair_slot(tenant, one.handler, one.namespace) in circuits.by_slot
         or context.outliers.windows.get(session, HandlerPool(one.source.queue, one.source.handler))
-        or not circuits.tripped.keys().isdisjoint(lane_slots(one.queue, tenant, one.handler))
+        or not circuits.tripped.keys().isdisjoint(lane_slots(one.queue, tenant, one.handler, one.namespace))
     ]
 
 

@@ -13,7 +13,7 @@ from raftsched.model.jitter import mix64
 from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS
 from raftsched.state.queries.demand import count_leasable
-from raftsched.state.results import LimitStored
+from raftsched.state.results import LimitStored, SessionOpened
 from raftsched.state.rules.executions import usual_failures
 from raftsched.state.scheduler import circuits
 from raftsched.state.scheduler.limits import handler_slot
@@ -405,3 +405,31 @@ def test_nothing_is_paced_below_the_level(tmp_path: Path) -> None:
     node = Node(tmp_path, level=levels.CIRCUITS - 1)
     assert Fleet(node, 200).run(1, down) == 10 * 2 * SLOTS
     node.machine.close()
+
+
+@pytest.mark.parametrize("keyed", [{}, {"concurrency_key": "k", "concurrency_limit": PER_S}], ids=["keyless", "keyed"])
+@pytest.mark.parametrize("has_own_workers", [False, True])
+def test_namespaces_with_one_handler_name_have_separate_breakers(
+    node: Node, has_own_workers: bool, keyed: dict[str, Any]
+) -> None:
+    def in_shop(one: Attempt) -> bool:
+        return one.job <= 300
+
+    put_breaker(node)
+    fleet = Fleet(node, 300, namespace="shop", max_attempts=5, initial_backoff_ms=1_000, **keyed)
+    if has_own_workers:
+        node.batch(*(command_pb2.CloseSession(session=one) for one in fleet.sessions))
+        openings = [
+            command_pb2.OpenSession(worker=name, queues=[QUEUE], ttl_ms=HOUR_MS, namespace=name)
+            for name in ("shop", "billing")
+        ]
+        fleet.sessions = [node.want(SessionOpened, one).session for one in openings]
+    node.create(1_000, namespace="billing")
+    fleet.run(3, up, 250)
+    fleet.run(6, in_shop, 250)
+    before = fleet.successes.total()
+    starts = fleet.run(10, in_shop, 250)
+    succeeded = fleet.successes.total() - before
+    assert succeeded >= 9 * (SLOTS if has_own_workers else PER_S)
+    assert starts - succeeded <= 10
+    assert (len(fleet.circuits.open_slots()), fleet.dead) == (1, 0)
