@@ -5,7 +5,7 @@ correct the library. Unless a class says otherwise, it is used only on the core 
 runs Raft and writes the state.
 
 * Elections and commits: `consensus`, `guards`, `elections`, `leadership_transfer`, `replication`, `progress`.
-* Which commands share an entry: `command_queue`, `linger`, `forwarding`.
+* Which commands share an entry: `command_queue`, `gathering`, `forwarding`.
 * Durability: `log`; `wire` defers messages until the log is flushed; `state_commits` schedules the state's commits.
 * Linearizable reads (ReadIndex): `reads`, `read_rounds`.
 * Members and learners: `membership`, `membership_changes`, `roster`.

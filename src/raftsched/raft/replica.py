@@ -24,9 +24,9 @@ from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
 from raftsched.raft.entries import LEVEL, MEMBERSHIP, REGULAR, cause_of, to_apply
 from raftsched.raft.forwarding import Forwarding
+from raftsched.raft.gathering import LONGEST_HOLD_S, Gathering
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.leadership_transfer import LeadershipTransfer
-from raftsched.raft.linger import LONGEST_HOLD_S, Linger
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_compaction import LogCompaction
 from raftsched.raft.membership import Membership
@@ -107,7 +107,7 @@ class Replica:
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
         self._queue = CommandQueue(max_ops=config.queue_max_ops, max_bytes=config.queue_max_bytes)
-        self._linger = Linger()
+        self._gathering = Gathering()
         self._commits = StateCommits(config, machine, clock)
 
         reconcile(log, machine)
@@ -461,9 +461,9 @@ class Replica:
         self._changes.finish(now_s)
         self._transport.flush()
         may_send = has_committed and (self._progress or self._queue or self._reads.barriers)
-        # Applying an entry may have ended the linger. A preemption may have consumed the next tick's wake-up.
+        # Applying an entry may have freed held commands. A preemption may have consumed the next tick's wake-up.
         may_send = may_send or (has_applied and self._queue)
-        return 0.0 if may_send or not is_idle or self._has_preempted else self._seconds_to_wait(now_s)
+        return 0.0 if may_send or not is_idle or self._has_preempted else self._seconds_to_wait()
 
     def _replicate(self, now_s: float) -> bool:
         """Does the part of a tick that does not touch the state. Returns whether its flush has committed an entry."""
@@ -514,7 +514,7 @@ class Replica:
             and log.last_index - self.commit_index < config.entries_in_flight
         ):
             first, bounds = log.last_index + 1, (config.entry_max_ops, config.entry_max_bytes)
-            if not self._lingers(now_s):
+            if not self._holds_commands():
                 entries = self._queue.take_entries(*bounds)
             elif not (entries := self._queue.take_overdue(*bounds, now_s - LONGEST_HOLD_S)):
                 return
@@ -524,12 +524,12 @@ class Replica:
                 self._queue.note_appended(log.last_index, commands)
             self._forwarding.on_appended()
             proposers = {one.proposer for one in entries[-1] if one.urgency < Urgency.URGENT}
-            self._linger.appended(first, log.last_index, proposers)
+            self._gathering = Gathering(range(first, log.last_index + 1), proposers)
 
-    def _lingers(self, now_s: float) -> bool:
+    def _holds_commands(self) -> bool:
         machine = self._machine
         if 2 * self._queue.ops < self._config.entry_max_ops:
-            return not self._has_preempted and self._linger.holds(self._queue.proposers, machine.applied_index, now_s)
+            return not self._has_preempted and self._gathering.holds(self._queue.proposers, machine.applied_index)
         # A backlog stays in the queue until the leader can apply it, because nothing can overtake it in the log. A new
         # leader that is still catching up must not hold up the other nodes, though.
         return machine.applied_index < self.commit_index and machine.applied_term == self.term
@@ -565,7 +565,6 @@ class Replica:
         self._commits.applied(now_s := self._clock.monotonic())
         self.entry_s = now_s - began_s
         self._queue.forget_appended(index)
-        self._linger.applied(index, self._queue.proposers, self.entry_s, now_s)
         self._on_effects(effects)
         return True
 
@@ -600,12 +599,10 @@ class Replica:
             self._preemption_error = error
         self._begin_slice()
 
-    def _seconds_to_wait(self, ticked_s: float) -> float:
+    def _seconds_to_wait(self) -> float:
         now_s = self._clock.monotonic()
         due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
         due_s = min(due_s, self._recovery.due_s, self._compaction.due_s)
-        if self._queue and self._linger.until_s > ticked_s:
-            due_s = min(due_s, self._linger.until_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._leadership_transfer.target is not None:
             # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is
@@ -618,7 +615,7 @@ class Replica:
     def _on_role_changed(self, was_leader: bool) -> None:
         self._replication.sync_members()
         self._elections.on_role_changed()
-        self._linger = Linger()
+        self._gathering = Gathering()
         if was_leader:
             self._queue.forget_appended()
             self._leadership_transfer.on_leadership_lost()

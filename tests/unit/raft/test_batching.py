@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import TooManyRequests
 from raftsched.raft.command_queue import CommandQueue, Urgency
 from raftsched.raft.entries import to_apply
-from raftsched.raft.linger import LONGEST_HOLD_S, LONGEST_LINGER_S, Linger
+from raftsched.raft.gathering import LONGEST_HOLD_S, Gathering
 from tests.unit.raft.solo import Solo
 
 
@@ -107,15 +107,10 @@ def test_nodes_that_would_take_turns_share_an_entry(leader: Solo) -> None:
     assert appended(leader) == [b"forwarded second"]
 
 
-@pytest.mark.parametrize(("took_s", "wait_s"), [(0.004, 0.004), (5.0, LONGEST_LINGER_S)])
-def test_the_linger_ends_when_all_have_proposed_or_after_the_entrys_time(took_s: float, wait_s: float) -> None:
-    linger = Linger()
-    linger.appended(7, 7, {0, 2})
-    assert not linger.holds({0}, 3, 0.0)
-    linger.applied(7, set(), took_s, 0.0)
-    assert linger.holds({0}, 7, wait_s / 2)
-    assert not linger.holds({0, 2}, 7, 0.0)
-    assert not linger.holds({0}, 7, wait_s)
+def test_commands_are_held_until_all_have_proposed_or_the_entry_is_applied() -> None:
+    gathering = Gathering(range(7, 8), {0, 2})
+    assert [gathering.holds({0}, applied_index) for applied_index in (3, 6, 7)] == [False, True, False]
+    assert not gathering.holds({0, 2}, 6)
 
 
 @pytest.mark.parametrize("seed", range(20))
