@@ -15,8 +15,8 @@ from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from heapq import nsmallest
-from itertools import filterfalse
-from operator import attrgetter
+from itertools import compress, filterfalse, repeat
+from operator import attrgetter, invert, lshift, or_
 
 import numpy as np
 
@@ -261,15 +261,13 @@ class Limits:
         handlers, tenants = profiles["handler"], profiles["tenant"]
         columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
         found = [(slot, own) for column in columns for slot, own in arrays.positions_by_value(column) if slot in wanted]
-        by_pair: dict[int, Ints] = {}
-        for namespace, positions in arrays.positions_by_value(profiles["namespace"]):
-            # A pair's slot does not fit into 64 bits, so the column has its distance from the namespace's first slot.
-            pairs, slot_at = (handlers << 32 | tenants)[positions], pair_slot(0, 0, namespace).__sub__
-            is_wanted = bytes(map(wanted.__contains__, map(slot_at, pairs.view("u8").tolist())))
-            (covered,) = np.frombuffer(is_wanted, np.bool_).nonzero()
-            for pair, own in arrays.positions_by_value(pairs[covered]):
-                by_pair[slot_at(pair % (1 << 64))] = positions[covered[own]]
-        return found + sorted(by_pair.items())
+        # This is `pair_slot` without a Python call for each profile. The slots do not fit into an array.
+        namespaces = map(lshift, profiles["namespace"].tolist(), repeat(64))
+        slots = [*map(invert, map(or_, namespaces, (handlers << 32 | tenants).view("u8").tolist()))]
+        by_pair: dict[int, list[int]] = {}
+        for at in compress(range(len(slots)), map(wanted.__contains__, slots)):
+            by_pair.setdefault(slots[at], []).append(at)
+        return found + [(slot, arrays.ints(own)) for slot, own in sorted(by_pair.items())]
 
     def _charge_circuits(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
         found = self.positions_by_slot(profiles, self.circuits.tripped)

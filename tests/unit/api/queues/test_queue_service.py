@@ -69,6 +69,15 @@ async def test_each_of_many_queues_has_the_age_of_its_own_longest_wait(harness: 
     assert found == {queue: (len(own), max(own)) for queue, own in waits_s.items()}
 
 
+async def test_the_due_retry_of_a_deleted_job_is_no_backlog(harness: Harness) -> None:
+    core, (job,) = harness.core, await harness.client.create_many([JobSpec("h")])
+    core.fire()
+    core.fail(core.lease(core.open_session(), limit=1), permanent=False)
+    await harness.client.delete(job)
+    harness.advance(seconds=60)
+    assert (await harness.client.get_queue("default")).ready == 0
+
+
 async def test_a_small_queue_shows_behind_a_sampled_backlog(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlogs, "SAMPLE_WORK", 500)
     monkeypatch.setattr(backlogs, "COSTLY_WORK", 100)
