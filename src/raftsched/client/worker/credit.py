@@ -27,8 +27,8 @@ _RECENT_S = 1.0
 # Prefetching ends when no handler has finished for this long.
 _BURST_OVER_S = 2.0
 # A busy node may leave a worker idle for many exchange intervals. If that ended the prefetch, the smaller leases would
-# make the node busier still. So the time between two finished handlers is scaled down, until a burst lasts this many.
-_IDLE_INTERVALS = 8
+# make the node busier still. So beyond this interval, the two times above grow in proportion to it.
+_BUSY_INTERVAL_S = 0.25
 # How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, as they do below level
 # 6. It covers all handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
@@ -102,7 +102,7 @@ class CreditPolicy:
         self._finished, self._occupied_s, self._finished_s = finished, occupied_s, now_s
 
     def _quiet_s(self, now_s: float) -> float:
-        return (now_s - self._finished_s) / max(1, _IDLE_INTERVALS * self._interval_s / _BURST_OVER_S)
+        return (now_s - self._finished_s) / max(1, self._interval_s / _BUSY_INTERVAL_S)
 
     def leased(self, shortest_run_timeout_ms: int) -> None:
         """Records that a lease has arrived. A timeout of 0 means none."""
