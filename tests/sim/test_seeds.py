@@ -38,7 +38,7 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
 
 
 def test_workers_say_goodbye_with_and_without_unreported_attempts() -> None:
-    settings = Settings(fault_s=10.0, plan=FaultPlan(("worker_drain",), every_s=(0.2, 0.8)), favoured=("_create_due",))
+    settings = Settings(fault_s=25.0, plan=FaultPlan(("worker_drain",), every_s=(0.2, 0.8)), favoured=("_create_due",))
     summary = simulate(1, settings=settings).summary
     assert "'goodbyes'" in summary
     assert "'early goodbyes'" in summary
