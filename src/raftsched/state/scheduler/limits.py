@@ -18,8 +18,6 @@ from heapq import nsmallest
 from itertools import compress, filterfalse, repeat
 from operator import attrgetter, invert, lshift, or_
 
-import numpy as np
-
 from raftsched.model.limits import ALL_HANDLERS, DEFAULT_LIMIT_TENANT
 from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
