@@ -67,7 +67,7 @@ const (
 	AlertKind_ALERT_KIND_CREDENTIAL_UNUSABLE AlertKind = 41
 	// A member's disk is forecast to be full soon. From cluster level 5 on.
 	AlertKind_ALERT_KIND_DISK_FILLING AlertKind = 42
-	// The state stays larger than its size budget. From cluster level 5 on.
+	// The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster level 5 on.
 	AlertKind_ALERT_KIND_SIZE_BUDGET AlertKind = 43
 	// A circuit breaker is open. From cluster level 6 on.
 	AlertKind_ALERT_KIND_CIRCUIT_OPEN AlertKind = 45

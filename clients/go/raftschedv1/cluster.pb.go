@@ -284,7 +284,7 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NODE_OVERLOADED HealthProblemKind = 9
 	// A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DISK_FILLING HealthProblemKind = 12
-	// The state stays larger than its size budget. Since 0.5.0.
+	// The size budget is about to remove history, stays exceeded, or does not fit a disk. Since 0.5.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_SIZE_BUDGET HealthProblemKind = 13
 	// A running worker has a task whose schedule it could not register. Since 0.5.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE HealthProblemKind = 14

@@ -3419,8 +3419,10 @@ type AwaitedResult struct {
 	Ended     bool `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
 	Succeeded bool `protobuf:"varint,4,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
 	// The handler's result, after a success.
-	Result        []byte         `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
-	Encoding      ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	Result   []byte         `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
+	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	// Set in place of `succeeded` after a success whose result retention or the size budget has removed. Since 0.6.0.
+	ResultRemoved bool `protobuf:"varint,7,opt,name=result_removed,json=resultRemoved,proto3" json:"result_removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3495,6 +3497,13 @@ func (x *AwaitedResult) GetEncoding() ResultEncoding {
 		return x.Encoding
 	}
 	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
+}
+
+func (x *AwaitedResult) GetResultRemoved() bool {
+	if x != nil {
+		return x.ResultRemoved
+	}
+	return false
 }
 
 var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
@@ -3783,14 +3792,15 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\tjob_names\x18\x04 \x03(\v2\x15.raftsched.v1.JobNameR\bjobNames\"g\n" +
 	"\x16WaitForResultsResponse\x127\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.AwaitedResultR\boutcomes\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xcf\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xf6\x01\n" +
 	"\rAwaitedResult\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05ended\x18\x03 \x01(\bR\x05ended\x12\x1c\n" +
 	"\tsucceeded\x18\x04 \x01(\bR\tsucceeded\x12\x16\n" +
 	"\x06result\x18\x05 \x01(\fR\x06result\x128\n" +
-	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding*\x9f\x02\n" +
+	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12%\n" +
+	"\x0eresult_removed\x18\a \x01(\bR\rresultRemoved*\x9f\x02\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_PENDING\x10\x01\x12\x1a\n" +

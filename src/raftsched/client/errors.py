@@ -141,6 +141,12 @@ class ExecutionNotFound(RaftschedError):
     default_reason = "EXECUTION_NOT_FOUND"
 
 
+class ResultRemoved(JobNotFound, ExecutionNotFound):
+    """The job has succeeded, but retention or the size budget has removed its result."""
+
+    default_reason = "RESULT_REMOVED"
+
+
 class NoResult(RaftschedError):
     """The execution has not succeeded, so it has no result."""
 
@@ -365,6 +371,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
     "FIELD_NOT_IMPLEMENTED": NotImplementedField,
     "JOB_NOT_FOUND": JobNotFound,
     "EXECUTION_NOT_FOUND": ExecutionNotFound,
+    "RESULT_REMOVED": ResultRemoved,
     "NO_RESULT": NoResult,
     "WORKFLOW_NOT_FOUND": WorkflowNotFound,
     "QUEUE_NOT_FOUND": QueueNotFound,

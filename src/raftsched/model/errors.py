@@ -93,6 +93,13 @@ class ExecutionNotFound(RaftschedError):
     reason = "EXECUTION_NOT_FOUND"
 
 
+class ResultRemoved(JobNotFound, ExecutionNotFound):
+    """The job has succeeded, but retention or the size budget has removed its result."""
+
+    code = Code.NOT_FOUND
+    reason = "RESULT_REMOVED"
+
+
 class NoResult(RaftschedError):
     """The execution has not succeeded, so it has no result."""
 

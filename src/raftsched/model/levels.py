@@ -157,6 +157,8 @@ CIRCUITS = 6  # Failing handlers are paced, and a limit can have a circuit break
 FIRING_CREATES = 6  # A create fires its due one-offs itself, without storing them in the due index.
 BUFFERED_BOOKKEEPING = 6  # The change feed's size and the outcomes of queues are written once for each commit.
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
+TOMBSTONES = 6  # A removed success leaves a tombstone, and a repeated trigger needs no job.
+STAGED_EVICTION = 6  # Eviction takes large values first, and jobs with a retention of their own last.
 FAIR_SHARES = 6  # Leases divide slot time instead of starts, and the executions of a concurrency key start in order.
 
 HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has made progress or run for long.

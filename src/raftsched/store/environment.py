@@ -145,6 +145,7 @@ class Tables:
     execution_values: lmdb._Database
     share_accounts: lmdb._Database
     losses: lmdb._Database
+    tombstones: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -28,7 +28,7 @@ COMMENTS = {
     'raftsched.v1.AlertKind.ALERT_KIND_NO_QUORUM': 'The node that serves the request has no leader. This alarm appears only in ListAlerts, because recording and delivering it would need a quorum.',
     'raftsched.v1.AlertKind.ALERT_KIND_CREDENTIAL_UNUSABLE': 'A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files that do not work. Since 0.4.0.',
     'raftsched.v1.AlertKind.ALERT_KIND_DISK_FILLING': "A member's disk is forecast to be full soon. From cluster level 5 on.",
-    'raftsched.v1.AlertKind.ALERT_KIND_SIZE_BUDGET': 'The state stays larger than its size budget. From cluster level 5 on.',
+    'raftsched.v1.AlertKind.ALERT_KIND_SIZE_BUDGET': 'The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster level 5 on.',
     'raftsched.v1.AlertKind.ALERT_KIND_CIRCUIT_OPEN': 'A circuit breaker is open. From cluster level 6 on.',
     'raftsched.v1.AlertEnd': 'The reason why an alert was resolved although its condition had not cleared.',
     'raftsched.v1.AlertEnd.ALERT_END_UNSPECIFIED': 'The alert is open, its condition has cleared, or it was resolved before the cluster reached level 3.',

@@ -78,7 +78,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALERT': 'A rule has open alerts.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NODE_OVERLOADED': 'A member cannot keep up with its workers, so more workers would not help. It is still SERVING. Since 0.5.0.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_DISK_FILLING': "A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.",
-    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_SIZE_BUDGET': 'The state stays larger than its size budget. Since 0.5.0.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_SIZE_BUDGET': 'The size budget is about to remove history, stays exceeded, or does not fit a disk. Since 0.5.0.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE': 'A running worker has a task whose schedule it could not register. Since 0.5.0.',
     'raftsched.v1.HealthProblem': 'The fields from `node` on are set where they apply. If the problem concerns many jobs, these fields describe the latest failure.',
     'raftsched.v1.HealthProblem.severe': 'False for a problem that may clear by itself, such as a retry.',

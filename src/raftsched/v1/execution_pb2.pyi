@@ -642,17 +642,19 @@ class WaitForResultsResponse(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[_Union[AwaitedResult, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class AwaitedResult(_message.Message):
-    __slots__ = ("job_id", "execution_id", "ended", "succeeded", "result", "encoding")
+    __slots__ = ("job_id", "execution_id", "ended", "succeeded", "result", "encoding", "result_removed")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     ENDED_FIELD_NUMBER: _ClassVar[int]
     SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     ENCODING_FIELD_NUMBER: _ClassVar[int]
+    RESULT_REMOVED_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     execution_id: int
     ended: bool
     succeeded: bool
     result: bytes
     encoding: ResultEncoding
-    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., ended: bool = ..., succeeded: bool = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...
+    result_removed: bool
+    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., ended: bool = ..., succeeded: bool = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ..., result_removed: bool = ...) -> None: ...

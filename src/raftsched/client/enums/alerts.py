@@ -26,7 +26,8 @@ class AlertKind(StrEnum):
     * CREDENTIAL_UNUSABLE: A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files
       that do not work. Since 0.4.0.
     * DISK_FILLING: A member's disk is forecast to be full soon. From cluster level 5 on.
-    * SIZE_BUDGET: The state stays larger than its size budget. From cluster level 5 on.
+    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster
+      level 5 on.
     * CIRCUIT_OPEN: A circuit breaker is open. From cluster level 6 on.
     """
 

@@ -31,7 +31,7 @@ class HealthProblemKind(StrEnum):
     * NODE_OVERLOADED: A member cannot keep up with its workers, so more workers would not help. It is still SERVING.
       Since 0.5.0.
     * DISK_FILLING: A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
-    * SIZE_BUDGET: The state stays larger than its size budget. Since 0.5.0.
+    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk. Since 0.5.0.
     * UNREGISTERED_SCHEDULE: A running worker has a task whose schedule it could not register. Since 0.5.0.
     """
 

@@ -1031,16 +1031,22 @@ class Reclaim(_message.Message):
     def __init__(self, limit: _Optional[int] = ..., age_ms: _Optional[int] = ..., executions: _Optional[int] = ..., request_id_age_ms: _Optional[int] = ..., audit_age_ms: _Optional[int] = ..., audit_records: _Optional[int] = ..., event_age_ms: _Optional[int] = ...) -> None: ...
 
 class Evict(_message.Message):
-    __slots__ = ("limit", "executions", "value_bytes", "min_age_ms")
+    __slots__ = ("limit", "executions", "value_bytes", "min_age_ms", "large_only", "spares_own_retention", "tombstone_pages")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     VALUE_BYTES_FIELD_NUMBER: _ClassVar[int]
     MIN_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    LARGE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    SPARES_OWN_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONE_PAGES_FIELD_NUMBER: _ClassVar[int]
     limit: int
     executions: int
     value_bytes: int
     min_age_ms: int
-    def __init__(self, limit: _Optional[int] = ..., executions: _Optional[int] = ..., value_bytes: _Optional[int] = ..., min_age_ms: _Optional[int] = ...) -> None: ...
+    large_only: bool
+    spares_own_retention: bool
+    tombstone_pages: int
+    def __init__(self, limit: _Optional[int] = ..., executions: _Optional[int] = ..., value_bytes: _Optional[int] = ..., min_age_ms: _Optional[int] = ..., large_only: bool = ..., spares_own_retention: bool = ..., tombstone_pages: _Optional[int] = ...) -> None: ...
 
 class Sweep(_message.Message):
     __slots__ = ("limit",)

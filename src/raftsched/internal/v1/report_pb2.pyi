@@ -82,18 +82,20 @@ class DiskOutlook(_message.Message):
     def __init__(self, disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., bytes_per_day: _Optional[int] = ..., observed_ms: _Optional[int] = ..., full_in_ms: _Optional[int] = ..., fitting_age_ms: _Optional[int] = ..., fitting_request_id_age_ms: _Optional[int] = ..., fitting_audit_age_ms: _Optional[int] = ..., is_urgent: bool = ...) -> None: ...
 
 class BudgetStatus(_message.Message):
-    __slots__ = ("budget_bytes", "is_unmet", "is_exhausted", "min_age_ms", "max_age_ms")
+    __slots__ = ("budget_bytes", "is_unmet", "is_exhausted", "min_age_ms", "max_age_ms", "warning")
     BUDGET_BYTES_FIELD_NUMBER: _ClassVar[int]
     IS_UNMET_FIELD_NUMBER: _ClassVar[int]
     IS_EXHAUSTED_FIELD_NUMBER: _ClassVar[int]
     MIN_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     budget_bytes: int
     is_unmet: bool
     is_exhausted: bool
     min_age_ms: int
     max_age_ms: int
-    def __init__(self, budget_bytes: _Optional[int] = ..., is_unmet: bool = ..., is_exhausted: bool = ..., min_age_ms: _Optional[int] = ..., max_age_ms: _Optional[int] = ...) -> None: ...
+    warning: str
+    def __init__(self, budget_bytes: _Optional[int] = ..., is_unmet: bool = ..., is_exhausted: bool = ..., min_age_ms: _Optional[int] = ..., max_age_ms: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")
