@@ -63,10 +63,13 @@ _RANKS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
 
 
 def more_informative(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
-    """Returns the more informative of two attempts' errors, or `newest` on a tie. `mutates` is set for a write."""
-    if before is None or _rank(newest, mutates) >= _rank(before, mutates):
+    """Returns the more informative of two attempts' errors, or `newest` on a tie. `mutates` is set for a write.
+
+    Within a rank, a timeout says least: a call's last attempt may have had only a moment.
+    """
+    if before is None:
         return newest
-    return before
+    return max(newest, before, key=lambda one: (_rank(one, mutates), one.reason != DeadlineExceeded.default_reason))
 
 
 def _rank(error: RaftschedError, mutates: bool) -> int:

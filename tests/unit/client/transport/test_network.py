@@ -8,7 +8,15 @@ import pytest
 
 from raftsched.api.server import MIN_PING_INTERVAL_MS
 from raftsched.cli.cluster.node_stubs import cluster_stub
-from raftsched.client import Client, InvalidField, RaftschedError, Unavailable
+from raftsched.client import (
+    Client,
+    DeadlineExceeded,
+    InvalidField,
+    NoQuorum,
+    OutcomeUnknown,
+    RaftschedError,
+    Unavailable,
+)
 from raftsched.client.transport import channels, failover, sockets
 from raftsched.client.transport.network import CHANNEL_OPTIONS, MAX_MESSAGE_BYTES
 from raftsched.client.transport.target import Target
@@ -22,6 +30,14 @@ from tests.waiting import DEADLINE_S, eventually
 def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.3)
     monkeypatch.setattr(channels, "_REPLACE_AFTER_S", 0.1)
+
+
+def test_a_timeout_hides_an_earlier_error_only_if_it_puts_the_outcome_in_doubt() -> None:
+    timeout, page, refusal = DeadlineExceeded(), OutcomeUnknown("a proxy's page"), NoQuorum()
+    assert failover.more_informative(timeout, page, mutates=True) is page
+    assert failover.more_informative(page, timeout, mutates=True) is page
+    assert failover.more_informative(timeout, refusal, mutates=True) is timeout
+    assert failover.more_informative(timeout, refusal) is refusal
 
 
 @pytest.mark.parametrize("variable", ["http_proxy", "https_proxy", "grpc_proxy"])
