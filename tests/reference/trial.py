@@ -14,6 +14,7 @@ from tests.reference import comparison, node, rules
 from tests.reference.operations import OPERATIONS, WITH_FEW_ROOTS, Operation, recover
 from tests.reference.world import NAMESPACES, RuleBroken, Step, World
 from tests.unit.state.support import remains
+from tests.unit.state.support.restores import skip_ids
 
 STEPS = 64
 # A seed has at least one feature of each pair, and each other feature with the probability below. A few features at a
@@ -45,6 +46,8 @@ _SEARCH_CHANCES = {"searches": 0.8}
 FIRST_SEARCH_SEED = 3_000
 _OUTAGE_CHANCES = {"outages": 0.6, "breakers": 0.7}
 FIRST_OUTAGE_SEED = 4_000
+# With an odd seed, ids leap before these steps, as they do at a restore.
+_RESTORED_AT = (12, 40)
 _MOST_RECOVERY_STEPS = 100
 _MEMORY = Path("/dev/shm")
 
@@ -98,6 +101,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
         world = World(wire, features)
         try:
             for number in numbers:
+                if seed % 2 and number in _RESTORED_AT:
+                    skip_ids(world.node.machine, number * 10**14)
                 # Each step has its own random generator, so that `shrink` can omit other steps.
                 rng = random.Random(f"step {seed} {number}")
                 steps.append(Step(rng, rng.choice(namespaces)))

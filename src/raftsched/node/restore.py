@@ -3,6 +3,7 @@
 No log is written. When the node starts, its log begins at the restored state's index.
 """
 
+import secrets
 import shutil
 import time
 from collections.abc import Callable
@@ -13,7 +14,7 @@ from typing import NamedTuple
 import lmdb
 
 from raftsched import system
-from raftsched.model.errors import StoreCorrupt
+from raftsched.model.errors import InvalidField, StoreCorrupt
 from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity
 from raftsched.state.queries.cluster import backup_contents
@@ -21,7 +22,8 @@ from raftsched.store.environment import Store, unusable
 from raftsched.store.files.backup_file import BackupHeader, read_backup
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
-from raftsched.store.meta import meta_keys
+from raftsched.store.meta import id_gaps, meta_keys
+from raftsched.store.meta.meta_rows import StateRow
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
 from raftsched.v1.cluster_pb2 import BackupContents
 
@@ -31,8 +33,14 @@ from raftsched.v1.cluster_pb2 import BackupContents
 # than any cluster writes. The time is not rounded, since a restore may be repeated within seconds. So each node gets
 # another index, and the node with the highest one wins the first election and sends the others a snapshot.
 _ENTRIES_PER_S = 4_096
-# If the index derived from the time is not above the backup's, as with a wrong clock, the backup's index is raised by
-# this instead. That is more entries than the old cluster can be expected to have written since.
+# The same holds for ids, which applications keep. They derive from the index, so that nodes with the same index have
+# the same state: about a million for each second since 2025. They stay exact as JavaScript numbers for 270 years.
+_IDS_PER_ENTRY = 256
+_INDEX_OF_ID_0 = 1_735_689_600 * _ENTRIES_PER_S
+_HIGHEST_INDEX = _INDEX_OF_ID_0 + (1 << 53) // _IDS_PER_ENTRY
+# If the time gives no higher index and ids than the backup has, as with a wrong clock, the index is raised by once to
+# twice this instead. That is more than the old cluster can be expected to have written since, and the random part keeps
+# two such restores apart.
 _INDEX_LEAP = 1 << 32
 
 
@@ -50,8 +58,8 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
     """Restores `backup` into `data_dir` for the node `owner`.
 
     The directory must have neither a state nor a log. `read`, if given, replaces `read_backup` for a backup that is not
-    a file. Raises StoreCorrupt for a bad backup, or OSError. After a failure, the directory is unchanged. After an
-    interruption, no node starts from it until it is restored again.
+    a file. Raises StoreCorrupt for a bad backup, InvalidField or OSError. After a failure, the directory is unchanged.
+    After an interruption, no node starts from it until it is restored again.
 
     The restored nodes have no logs, so each is treated like a node that may have lost its disk (raft/recovery.py).
     Their first election must therefore be unanimous, as in any new cluster.
@@ -84,10 +92,13 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
     return Restored(header, contents)
 
 
-def _new_index(old: int) -> int:
-    """Returns the new cluster's first index, given the backup's index `old`."""
-    by_time = int(time.time() * _ENTRIES_PER_S)
-    return by_time if by_time > old else old + _INDEX_LEAP
+def _new_index(state: StateRow) -> int:
+    """Returns the new cluster's first index, given the backup's state. Raises InvalidField."""
+    if (by_time := int(time.time() * _ENTRIES_PER_S)) > _HIGHEST_INDEX:
+        raise InvalidField("this machine's clock is centuries ahead; correct it, because new ids derive from it")
+    newest_id = max(state.jobs, state.executions, state.sessions)
+    used = max(state.applied_index, _INDEX_OF_ID_0 + newest_id // _IDS_PER_ENTRY)
+    return by_time if by_time > used else used + _INDEX_LEAP + secrets.randbelow(_INDEX_LEAP)
 
 
 def _clear(data_dir: Path) -> None:
@@ -98,7 +109,7 @@ def _clear(data_dir: Path) -> None:
 
 
 def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> BackupContents:
-    """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index.
+    """Verifies the staged state, removes the old cluster's membership and shard assignments, and skips its ids.
 
     Returns what the state holds.
     """
@@ -112,7 +123,11 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> Backu
             raise StoreCorrupt(f"{backup} is corrupt: its state does not match its header")
         for key in (meta_keys.META_MEMBERSHIP, meta_keys.META_SHARD_OWNERS):
             store.write.delete(key, db=store.tables.meta)
-        state.applied_index = _new_index(state.applied_index)
+        state.applied_index = _new_index(state)
+        with store.read() as view:
+            skipping = id_gaps.skip(view, state, (state.applied_index - _INDEX_OF_ID_0) * _IDS_PER_ENTRY)
+        for table, key, value in skipping:
+            store.write.put(key, value, db=table)
         store.write.put(meta_keys.META_STATE, state.pack(), db=store.tables.meta)
         if store.write.get(META_FEED, db=store.tables.meta) is not None:
             # Clients that read the change feed (the stream of job events) keep a position in it. They may have seen

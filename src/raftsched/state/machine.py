@@ -540,7 +540,7 @@ class Machine:
         return self._context.ticks.rules.outdated_count(database)
 
     def count_jobs(self) -> int:
-        """Returns the number of stored jobs. In contrast, `counters.jobs` counts all jobs ever created."""
+        """Returns the number of stored jobs. In contrast, `counters.jobs` is the newest job's id."""
         return job_table.count(self._context.writer)
 
     def find_calendar(self, namespace: str, name: str) -> bytes | None:

@@ -11,6 +11,7 @@ from raftsched.store.batches import Batches
 from raftsched.store.environment import TABLE_NAMES, Store, View, level_of
 from raftsched.store.files.backup_file import BackupHeader, backup_chunks, describe
 from raftsched.store.files.page_writer import HEAD_BYTES, PAGE_BYTES, PageWriter, TreeWriter
+from raftsched.store.meta import id_gaps
 from raftsched.store.scan import Scan
 
 
@@ -24,6 +25,9 @@ class Image:
     def __init__(self, view: View, batches: Batches) -> None:
         self._batches = batches
         self._state, self._level = view.state(), level_of(view)
+        # A backup's header counts the jobs and executions that were ever created.
+        self._state.jobs = id_gaps.jobs_until(view, self._state.jobs)
+        self._state.executions = id_gaps.executions_until(view, self._state.executions)
         self.index, self.term = self._state.applied_index, self._state.applied_term
         self.size = HEAD_BYTES + view.used_bytes
         self.head = bytes(HEAD_BYTES)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from raftsched.api.jobs.messages import dead_letter_message, execution_message, timestamp
 from raftsched.api.search.filters import check_execution_filter, resolved_execution_filter
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.search_page import SearchPage, progress
+from raftsched.api.search.search_page import SearchPage, execution_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_namespace
 from raftsched.model.errors import InvalidField, JobNotFound
@@ -26,7 +26,7 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.failures import failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import step_name
-from raftsched.v1 import execution_pb2
+from raftsched.v1 import execution_pb2, job_pb2
 
 MAX_GROUP_HANDLERS = 10
 MAX_GROUP_STEPS = 10
@@ -76,7 +76,7 @@ class ExecutionListing:
         return execution_pb2.ListExecutionsResponse(
             executions=page.items,
             next_page_token=self._paging.token((following, wanted.job_id) if following and is_named else following),
-            progress=progress(newest, following, 0) if following else None,
+            progress=_progress(store, newest, following),
             index=state.applied_index,
         )
 
@@ -159,7 +159,7 @@ class FailureListing:
         return execution_pb2.ListFailureGroupsResponse(
             groups=page.items,
             next_page_token=self._paging.token(following),
-            progress=progress(state.executions, following, 0) if following else None,
+            progress=_progress(store, state.executions, following),
             index=state.applied_index,
         )
 
@@ -194,6 +194,11 @@ def _add_step(view: View, group: execution_pb2.FailureGroup, execution_row: byte
         group.steps.add(
             workflow_id=found.workflow, workflow_name=found.workflow_name, step=found.step, scheduled_for=tick
         )
+
+
+def _progress(store: Store, newest: int, following: int | None) -> job_pb2.SearchProgress | None:
+    with store.read() as view:
+        return execution_progress(view, newest, following) if following else None
 
 
 def _last_execution(view: View, job: int) -> int:

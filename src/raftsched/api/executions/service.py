@@ -24,7 +24,7 @@ from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.excluded_ticks import uses_excluding_calendars, with_excluded_ticks
 from raftsched.api.search.name_history import jobs_to_page, page_across
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.search_page import progress
+from raftsched.api.search.search_page import execution_progress
 from raftsched.inputs.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -148,7 +148,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                 if uses_excluding_calendars(job):
                     page = with_excluded_ticks(view, job, page, place, start_ms, paging.limit)
                 if page.next:
-                    response.progress.CopyFrom(progress(job.row.last_execution, page.next.execution, 0))
+                    response.progress.CopyFrom(execution_progress(view, job.row.last_execution, page.next.execution))
                 return map(occurrence_message, page.items), paging.token(page.next)
 
             job_ids = jobs_to_page(view, request, *name) if name else ()

@@ -6,7 +6,7 @@ A page may hold few or no jobs although more follow, because the search of one p
 from raftsched.api.jobs.messages import listed_job, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.search_page import SearchPage, progress
+from raftsched.api.search.search_page import SearchPage, job_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import listed_record, waiting_of
@@ -69,7 +69,7 @@ class JobListing:
         return job_pb2.ListJobsResponse(
             jobs=page.items,
             next_page_token=self._paging.token(following),
-            progress=None if following is None else progress(start, following, end),
+            progress=None if following is None else job_progress(store, start, following, end),
         )
 
     async def _by_next_run(self, store: Store, wanted: job_pb2.JobFilter, last_id: int) -> job_pb2.ListJobsResponse:
@@ -87,11 +87,12 @@ class JobListing:
         # second half.
         due_ms, job = following
         if due_ms == jobs.NEVER_MS:
-            response.progress.fraction = (1 + progress(0, job, last_id + 1).fraction) / 2
+            response.progress.fraction = (1 + job_progress(store, 0, job, last_id + 1).fraction) / 2
         else:
             with store.read() as view:
                 first_ms, last_ms = jobs.due_bounds_ms(view)
-            response.progress.fraction = progress(first_ms, due_ms + min(job / last_id, 1), last_ms + 1).fraction / 2
+            within_ms = job_progress(store, 0, job, last_id).fraction
+            response.progress.fraction = progress(first_ms, due_ms + within_ms, last_ms + 1).fraction / 2
         return response
 
     def _job(self, view: View, job_id: int, job_row: bytes) -> job_pb2.Job | None:

@@ -18,6 +18,7 @@ from raftsched.api.search.search_thread import on_search_thread
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
 from raftsched.state.queries.search.progress import Found, Progress
 from raftsched.store.environment import Store, View
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import job_pb2
 
 Item = TypeVar("Item", bound=Message)
@@ -130,6 +131,17 @@ class SearchPage(Generic[Item, Position]):
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST
+
+
+def job_progress(store: Store, start: int, reached: int, end: int) -> job_pb2.SearchProgress:
+    """Returns the `progress` of a scan over job ids, without those that a restore has skipped."""
+    with store.read() as view:
+        return progress(*(id_gaps.jobs_until(view, job) for job in (start, reached, end)))
+
+
+def execution_progress(view: View, newest: int, reached: int) -> job_pb2.SearchProgress:
+    """Like `job_progress`, for a scan from the execution `newest` down to the first."""
+    return progress(id_gaps.executions_until(view, newest), id_gaps.executions_until(view, reached), 0)
 
 
 def progress(start: int, reached: float, end: int) -> job_pb2.SearchProgress:

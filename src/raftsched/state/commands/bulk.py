@@ -37,6 +37,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions import superseded
 from raftsched.store.jobs import bulk_rows, job_table
 from raftsched.store.jobs.declarations import workflow_size
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import bulk_pb2, execution_pb2
 
 MAX_RUNNING = 100
@@ -70,7 +71,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
         raise TooManyBulkActions(limit=str(MAX_RUNNING))
     newest = context.state.executions if asked.kind in ON_EXECUTIONS else context.state.jobs
     status = bulk_pb2.BulkAction(
-        id=next(bulk_actions.newest_first(view), 0) + 1,
+        id=max([next(bulk_actions.newest_first(view), 0), *(gap.end for gap in id_gaps.in_force(view))]) + 1,
         state=bulk_pb2.BULK_STATE_RUNNING,
         newest_id=min(newest, asked.newest_id) if asked.HasField("newest_id") else newest,
         caller=context.caller,

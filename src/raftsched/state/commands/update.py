@@ -120,7 +120,8 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     """Raises any error that `apply_update_job` would raise, without writing anything."""
     packed_job, job_row = job_lookup.find(context, command.job)
     digest = payloads.stored_digest(context.writer, context.tables.payloads, packed_job)
-    if etag_of(job_row, digest or _payload(context, packed_job, job_row), _every_ms(context, job_row)) != command.etag:
+    payload = digest or _payload(context, packed_job, job_row)
+    if etag_of(context.writer, job_row, payload, _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return

@@ -244,7 +244,7 @@ def _with_etag(view: View, record: _Listed, job_row: bytes, known_payload: bytes
         hashed = record.small_payload = known_payload or _payload(view, record)
     elif not (hashed := payloads.stored_digest(view, view.tables.payloads, keys.pack_id(record.id)) or b""):
         raise StoreCorrupt(f"the digest of job {record.id}'s payload is missing")
-    record.etag = etag_of(job_row, hashed, record.schedule.every_ms if record.schedule is not None else 0)
+    record.etag = etag_of(view, job_row, hashed, record.schedule.every_ms if record.schedule is not None else 0)
     return record
 
 

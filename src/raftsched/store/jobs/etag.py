@@ -6,11 +6,13 @@ It changes whenever the job's settings change, and at no other time.
 import hashlib
 
 from raftsched.store import keys, rows
+from raftsched.store.environment import Reader
+from raftsched.store.meta import id_gaps
 
 _BYTES = 8
 
 
-def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
+def etag_of(reader: Reader, job_row: bytes, payload: bytes, every_ms: int) -> str:
     """Returns the job's etag.
 
     For a large payload, `payload` is its stored digest (payloads.py). `every_ms` is the job's interval, or 0 if it has
@@ -21,6 +23,11 @@ def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
     for part in (*settings, _time(job_row, every_ms), payload):
         hashed.update(keys.pack_small_id(len(part)))
         hashed.update(part)
+    # The row refers to its settings by ids. One that a backup lacks may have meant other settings in the old cluster.
+    for gap in id_gaps.in_force(reader):
+        profile, schedule = int.from_bytes(job_row[rows.JOB_PROFILE]), int.from_bytes(job_row[rows.JOB_SCHEDULE])
+        if profile > gap.profiles or schedule > gap.schedules:
+            hashed.update(keys.pack_id(gap.end))
     return hashed.hexdigest()
 
 

@@ -69,7 +69,7 @@ META_UNKNOWN_LOOKBACKS = b"unknown_lookbacks"
 # Prefix, then a schedule's id and a time (u64): the leader must not omit the ticks around that time from the table.
 META_TICK_PIN = b"tick_pin"
 META_MEMBERSHIP = b"membership"
-# The number of executions (u64) that have ever been removed.
+# The number of executions (u64) that have ever been removed, plus the ids that restores have skipped.
 META_REMOVED = b"removed_executions"
 # The id (u64) of the newest backfill.
 META_BACKFILLS = b"backfills"

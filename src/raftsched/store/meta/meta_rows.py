@@ -43,7 +43,7 @@ class StateRow:
     # No session expires and no attempt times out before this time. A new leader sets it, to give workers a grace
     # period.
     session_floor_ms: int = 0
-    # The newest id of each kind. For jobs, executions and sessions, it is also the number ever created.
+    # The newest id of each kind. Ids ascend by one, except at a restore (id_gaps.py).
     jobs: int = 0
     executions: int = 0
     sessions: int = 0

@@ -45,6 +45,7 @@ MAY_REMAIN = {
         "meta:compacted meta:compaction_pass meta:repacked meta:max_executions meta:reclaimed_until meta:retention "
         "meta:eviction"
     ),
+    "40 bytes for each restore": "meta:id_gaps",
     "a log with a size limit": "bulk_actions",
     "windows of time, where new entries evict old ones": (
         "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"

@@ -17,7 +17,12 @@ def etag(node: Node, job: int) -> str:
         schedule = stored["schedules"][row[rows.JOB_SCHEDULE]][rows.SCHEDULE.size :]
         every_ms = command_pb2.Schedule.FromString(schedule).every_ms
     payload = stored["payloads"].get(keys.pack_id(job), b"")
-    return etag_of(row, keys.digest_key((payload,)) if len(payload) > SMALL_PAYLOAD_MAX_BYTES else payload, every_ms)
+    return etag_of(
+        node.machine.view(),
+        row,
+        keys.digest_key((payload,)) if len(payload) > SMALL_PAYLOAD_MAX_BYTES else payload,
+        every_ms,
+    )
 
 
 def update(
