@@ -161,6 +161,8 @@ PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers
 TOMBSTONES = 6  # A removed success leaves a tombstone, and a repeated trigger needs no job.
 STAGED_EVICTION = 6  # Eviction takes large values first, and jobs with a retention of their own last.
 FAIR_SHARES = 6  # Leases divide slot time instead of starts, and the executions of a concurrency key start in order.
+DEFERRED_TIMERS = 6  # Backfills and run timeouts wait while full disks suspend work.
+RELEASED_REQUEST_IDS = 6  # A generated request id is removed soon after its client has confirmed the response.
 
 HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has made progress or run for long.
 PROVEN_TIMEOUTS = 6  # Run timeouts and `max_elapsed` apply only to attempts that are known to have begun.

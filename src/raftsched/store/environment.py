@@ -146,6 +146,7 @@ class Tables:
     share_accounts: lmdb._Database
     losses: lmdb._Database
     tombstones: lmdb._Database
+    generated_ids: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -510,7 +510,7 @@ class CreateMany(_message.Message):
     def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ..., fire_below: _Optional[int] = ..., follows_reports: bool = ...) -> None: ...
 
 class CreateRequest(_message.Message):
-    __slots__ = ("job", "key", "fingerprint", "profile", "schedule", "is_delayed", "job_key", "key_policy", "trace", "audit")
+    __slots__ = ("job", "key", "fingerprint", "profile", "schedule", "is_delayed", "job_key", "key_policy", "trace", "audit", "id_tags")
     JOB_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
@@ -521,6 +521,7 @@ class CreateRequest(_message.Message):
     KEY_POLICY_FIELD_NUMBER: _ClassVar[int]
     TRACE_FIELD_NUMBER: _ClassVar[int]
     AUDIT_FIELD_NUMBER: _ClassVar[int]
+    ID_TAGS_FIELD_NUMBER: _ClassVar[int]
     job: NewJob
     key: bytes
     fingerprint: bytes
@@ -531,7 +532,8 @@ class CreateRequest(_message.Message):
     key_policy: bytes
     trace: str
     audit: bytes
-    def __init__(self, job: _Optional[_Union[NewJob, _Mapping]] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., profile: _Optional[bytes] = ..., schedule: _Optional[bytes] = ..., is_delayed: bool = ..., job_key: _Optional[str] = ..., key_policy: _Optional[bytes] = ..., trace: _Optional[str] = ..., audit: _Optional[bytes] = ...) -> None: ...
+    id_tags: bytes
+    def __init__(self, job: _Optional[_Union[NewJob, _Mapping]] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., profile: _Optional[bytes] = ..., schedule: _Optional[bytes] = ..., is_delayed: bool = ..., job_key: _Optional[str] = ..., key_policy: _Optional[bytes] = ..., trace: _Optional[str] = ..., audit: _Optional[bytes] = ..., id_tags: _Optional[bytes] = ...) -> None: ...
 
 class CreateEach(_message.Message):
     __slots__ = ("create", "keys", "fingerprints")
@@ -663,12 +665,16 @@ class Fire(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[int]] = ..., limit: _Optional[int] = ..., ahead: _Optional[bytes] = ...) -> None: ...
 
 class Tick(_message.Message):
-    __slots__ = ("limit", "grace_ms")
+    __slots__ = ("limit", "grace_ms", "defers_backfills", "defers_run_timeouts")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    DEFERS_BACKFILLS_FIELD_NUMBER: _ClassVar[int]
+    DEFERS_RUN_TIMEOUTS_FIELD_NUMBER: _ClassVar[int]
     limit: int
     grace_ms: int
-    def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ...) -> None: ...
+    defers_backfills: bool
+    defers_run_timeouts: bool
+    def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ..., defers_backfills: bool = ..., defers_run_timeouts: bool = ...) -> None: ...
 
 class ExtendTicks(_message.Message):
     __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms", "definition")
