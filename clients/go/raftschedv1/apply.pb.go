@@ -1180,7 +1180,8 @@ type SyncSchedulesResponse struct {
 	Results []*Ensured `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	// Asks the caller to repeat the call with `tasks`.
 	WantsTasks bool `protobuf:"varint,2,opt,name=wants_tasks,json=wantsTasks,proto3" json:"wants_tasks,omitempty"`
-	// The names of schedules that no worker has any more, but that stay because they may be another application's.
+	// The names of schedules that no worker has any more, but that stay: they are dormant, or may be another
+	// application's.
 	Orphans       []string `protobuf:"bytes,3,rep,name=orphans,proto3" json:"orphans,omitempty"`
 	Index         uint64   `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields

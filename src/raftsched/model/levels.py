@@ -156,6 +156,7 @@ MERGED_COMMANDS = 6  # The like commands of one entry are applied as one.
 CIRCUITS = 6  # Failing handlers are paced, and a limit can have a circuit breaker.
 FIRING_CREATES = 6  # A create fires its due one-offs itself, without storing them in the due index.
 BUFFERED_BOOKKEEPING = 6  # The change feed's size and the outcomes of queues are written once for each commit.
+DORMANT_SCHEDULES = 6  # A task's schedule is paused, not cancelled, while no running worker has it.
 ID_GAPS = 6  # The ids of bulk actions, and etags, differ from those that a restore has lost.
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
 TOMBSTONES = 6  # A removed success leaves a tombstone, and a repeated trigger needs no job.

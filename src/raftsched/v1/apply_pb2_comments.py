@@ -58,7 +58,7 @@ COMMENTS = {
     'raftsched.v1.SyncSchedulesRequest.is_starting': "True in a process's first call, which also undoes updates by hand, and creates finite schedules that have no job.",
     'raftsched.v1.SyncSchedulesResponse.results': 'The effects on the schedules that this call has applied or removed.',
     'raftsched.v1.SyncSchedulesResponse.wants_tasks': 'Asks the caller to repeat the call with `tasks`.',
-    'raftsched.v1.SyncSchedulesResponse.orphans': "The names of schedules that no worker has any more, but that stay because they may be another application's.",
+    'raftsched.v1.SyncSchedulesResponse.orphans': "The names of schedules that no worker has any more, but that stay: they are dormant, or may be another application's.",
     'raftsched.v1.ReportSchedulesRequest.namespace': 'If set, the report is ignored unless the session is restricted to this namespace.',
     'raftsched.v1.ReportSchedulesRequest.session': "The worker's session. The report replaces the session's earlier one.",
     'raftsched.v1.ReportSchedulesRequest.schedule_namespace': 'The namespace in which the worker has tried to register the schedules; "default" when empty. The caller needs no role there.',

@@ -18,7 +18,7 @@ from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import dormancy, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -94,7 +94,8 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
     """Fills in the plan for a job that exists: no change, an update in place, or a replacement."""
     job = upstreams.job
     compared = Comparison(stored, job, plan.times_before(0), ctx)
-    plan.result.paused = stored.row.state in rows.PAUSED_STATES or bool(stored.completed_paused_ms)
+    is_dormant = bool(stored.paused_ms) and dormancy.is_dormant(ctx.view, stored.id)
+    plan.result.paused = (stored.row.state in rows.PAUSED_STATES and not is_dormant) or bool(stored.completed_paused_ms)
     plan.writes = not recurs(job) and not plan.declared.version
     old = _edges(id_columns.unpack_ids(stored.wait.upstreams), stored.wait.rule, {}) if stored.wait else {}
     new = (
@@ -112,7 +113,10 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
         plan.create(_create_command(compared.job, ctx), apply_pb2.ENSURE_OUTCOME_REPLACED)
         if plan.result.paused:
             plan.change.pauses.add(note=stored.pause_note)
-    elif compared.differences:
+        return
+    if is_dormant:
+        plan.set_dormant(False)
+    if compared.differences:
         plan.change.updates.append(compared.update(ctx))
         if not recurs(job) and compared.changes_schedule and ctx.level >= levels.BACKFILLS_END_WITH_JOB:
             plan.result.differences.extend(_lost_backfill(stored, ctx))

@@ -196,6 +196,12 @@ class Plan:
         self.change.create.key = ""
         self.result.outcome, self.result.id = outcome, 0
 
+    def set_dormant(self, is_dormant: bool) -> None:
+        """Makes the plan pause or resume a task's schedule; see store/jobs/dormancy.py."""
+        self.change.is_dormant, self.result.paused, self.result.id = is_dormant, is_dormant, self.declared.id
+        before, after = ("scheduled", "dormant") if is_dormant else ("dormant", "scheduled")
+        self.result.differences.append(difference("state", before, after))
+
     def finish(self, ctx: PlanContext) -> "Plan":
         """Sets the plan's owner and warnings, and adds a precondition and an audit record to its command.
 

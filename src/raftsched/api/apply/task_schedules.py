@@ -25,7 +25,7 @@ from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, 
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.state.queries import audit
-from raftsched.state.queries.task_schedules import Decision, application_of
+from raftsched.state.queries.task_schedules import Change, Decision, application_of
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import task_versions
@@ -69,7 +69,7 @@ class TaskSchedules:
     async def _poll(self, namespace: str, digest: bytes, context: RpcContext) -> SyncSchedulesResponse:
         def check(view: View) -> SyncSchedulesResponse:
             decision = Decision(view, namespace, digest)
-            differs = bool(decision.obsolete) or any(map(decision.applies, decision.version.schedules))
+            differs = bool(decision.changes) or any(map(decision.applies, decision.version.schedules))
             return SyncSchedulesResponse(wants_tasks=differs, orphans=decision.orphans)
 
         async with self._planners:
@@ -145,16 +145,19 @@ class _Planner:
 
     def plan_all(self, apply: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
         self.orphans = self._decide(ctx).orphans
+        applied = {job.name for job in apply.jobs if self._applies(job, ctx)}
         resources = [
             Resource(
                 f"jobs[{number}]", (RESOURCE_KIND_JOB, apply.namespace, job.name), self._plan_job, job, stages.JOBS
             )
             for number, job in enumerate(apply.jobs)
-            if self._applies(job, ctx)
+            if job.name in applied
         ]
+        # Applying a definition wakes its job too.
+        others = [command_pb2.Declaration(name=name) for name in self._decide(ctx).changes if name not in applied]
         resources += [
-            Resource("", (RESOURCE_KIND_JOB, apply.namespace, name), self._plan_removal, declared, stages.PRUNES)
-            for name, declared in self._decide(ctx).obsolete.items()
+            Resource("", (RESOURCE_KIND_JOB, apply.namespace, one.name), self._plan_change, one, stages.PRUNES)
+            for one in others
         ]
         return [(one, one.plan(ctx)) for one in resources]
 
@@ -185,10 +188,16 @@ class _Planner:
             plan.command.audit.changes.add(field="note", after=pause.note)
         return plan
 
-    def _plan_removal(self, listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
-        if (declared := self._decide(ctx).obsolete.get(listed.name)) is None:
-            return Plan(ctx, RESOURCE_KIND_JOB, listed.namespace, listed.name)
-        plan = plan_prune(declared, replace(ctx, owner=declared.owner))
+    def _plan_change(self, listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
+        plan = Plan(ctx, RESOURCE_KIND_JOB, self._request.namespace, listed.name)
+        if (change := self._decide(ctx).changes.get(listed.name)) is None:
+            return plan
+        as_owner = replace(ctx, owner=plan.declared.owner)
+        if change is Change.REMOVE:
+            plan = plan_prune(plan.declared, as_owner)
+        else:
+            plan.set_dormant(change is Change.MAKE_DORMANT)
+            plan.finish(as_owner)
         plan.change.task_revision = self._decide(ctx).revision
         return plan
 

@@ -24,7 +24,7 @@ from raftsched.state.queries.occurrences import OccurrencePosition, list_occurre
 from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
+from raftsched.store.jobs import declared_keys, dormancy, predecessors, retirement_flags
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -102,6 +102,10 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         case rows.JOB_WAITING:
             own, ahead = _waiting(ctx, job, name), explain_job_ahead(ctx, job.id, name)
             return own + ahead if reason_of(own[0]) in _NORMAL_REASONS else ahead + own
+        case rows.JOB_PAUSED if dormancy.is_dormant(ctx.view, job.id):
+            summary = f"{name} has been dormant since {ctx.at(job.paused_ms)}: no running worker has its schedule"
+            remedy = "start the task's workers, which resumes the job; if the task was deleted, cancel the job"
+            found = make_explanation("JOB_PAUSED", summary, remedy)
         case rows.JOB_PAUSED | rows.JOB_BLOCKED_PAUSED:
             record = last_pause(ctx.view, job.id, job.paused_ms)
             paused = pause_words(ctx, job.paused_ms, caller_name(record.caller) if record else "", job.pause_note)

@@ -1199,7 +1199,7 @@ class UpdateJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: bool = ..., changes_payload: bool = ..., changes_schedule: bool = ...) -> None: ...
 
 class Ensure(_message.Message):
-    __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes", "removed_upstreams", "task_revision")
+    __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes", "removed_upstreams", "task_revision", "is_dormant")
     class RemovedUpstreamsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1219,6 +1219,7 @@ class Ensure(_message.Message):
     PRUNES_FIELD_NUMBER: _ClassVar[int]
     REMOVED_UPSTREAMS_FIELD_NUMBER: _ClassVar[int]
     TASK_REVISION_FIELD_NUMBER: _ClassVar[int]
+    IS_DORMANT_FIELD_NUMBER: _ClassVar[int]
     declaration: Declaration
     guard: bytes
     updates: _containers.RepeatedCompositeFieldContainer[UpdateJob]
@@ -1231,7 +1232,8 @@ class Ensure(_message.Message):
     prunes: bool
     removed_upstreams: _containers.ScalarMap[int, int]
     task_revision: int
-    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: bool = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ..., task_revision: _Optional[int] = ...) -> None: ...
+    is_dormant: bool
+    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: bool = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ..., task_revision: _Optional[int] = ..., is_dormant: bool = ...) -> None: ...
 
 class SuppressJobs(_message.Message):
     __slots__ = ("jobs",)

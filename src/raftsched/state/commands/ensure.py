@@ -17,6 +17,7 @@ from raftsched.model.errors import (
 from raftsched.state.commands import update
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.create import apply_create_jobs
+from raftsched.state.commands.pause import resume_job
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Ensured
@@ -25,7 +26,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags, task_versions
+from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
 from raftsched.v1 import apply_pb2
 
@@ -61,8 +62,10 @@ def ensure_with(
         raise EtagMismatch()
     for one in change.updates:
         update.check_update(context, one)
+    if change.HasField("is_dormant") and context.level >= levels.DORMANT_SCHEDULES:
+        _set_dormant(context, change)
     for one in change.updates:
-        update.apply_update_job(context, one)
+        update.write_update(context, one)
     match change.WhichOneof("op"):
         case "create":
             created = create(context, change, range(declared.id, declared.id + declared.count))
@@ -87,6 +90,17 @@ def ensure_with(
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
         _name_workflow(context, declared, is_created=change.HasField("create"))
     return Ensured(declared.id)
+
+
+def _set_dormant(context: ApplyContext, change: command_pb2.Ensure) -> None:
+    """Pauses or resumes a task's schedule. A pause by hand stays as it is, even one made since the planning."""
+    if change.WhichOneof("op") or change.declaration.kind != apply_pb2.RESOURCE_KIND_JOB:
+        raise InvalidField("must be for a job, and not be combined with an operation", field="is_dormant")
+    job = change.declaration.id
+    if change.is_dormant and _state(context, job) not in rows.PAUSED_STATES:
+        pausing.pause_job(context, command_pb2.PauseJob(job=job, note=dormancy.NOTE))
+    elif not change.is_dormant and dormancy.is_dormant(context.writer, job):
+        resume_job(context, command_pb2.ResumeJob(job=job))
 
 
 def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:

@@ -47,9 +47,14 @@ _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.
 
 def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
     """Updates a job. Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken."""
+    check_update(context, command)
+    return write_update(context, command)
+
+
+def write_update(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
+    """Applies an update that has passed `check_update`."""
     settings = command.settings
     packed_job, job_row = job_lookup.find(context, command.job)
-    check_update(context, command)
     if not command.HasField("settings"):
         return JobChanged(command.job)
     new = settings.jobs[0]

@@ -26,7 +26,7 @@ from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import dormancy, job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import bulk_pb2, job_pb2
 
@@ -119,6 +119,8 @@ def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterato
         if job_row and is_taken and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
             is_taken, read = _applies_to_completed(view, action.kind, job, job_row)
             cost += read * LOOKUP_COST
+        elif job_row and action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+            is_taken = dormancy.is_dormant(view, job)
         if is_taken:
             yield Progress(job, cost + LOOKUP_COST, found)
         else:

@@ -4,21 +4,27 @@ A *version* is the tasks and schedules of one worker's code. It is *live* while 
 longer. Versions are ordered by when the cluster first saw them.
 
 1. The newest live version that has a schedule defines its job.
-2. A schedule that no live version has is removed by a running version of its application, unless it is paused.
+2. A schedule that no live version has is made *dormant* by a running version of its application, unless it is paused.
+   Its workers may only be down, and nothing tells that from a deleted task. It wakes when a worker has it again.
+3. It is removed instead if there is evidence that it is not wanted (`_is_given_up`).
 
 The decision depends only on the replicated state. api/apply/task_schedules.py carries it out within a call of the
 worker concerned, and with that worker's rights. So nothing changes while no worker runs.
 """
 
+from enum import Enum, auto
 from functools import cached_property
+from itertools import takewhile
 
 from raftsched.internal.v1.command_pb2 import Declaration
 from raftsched.internal.v1.task_versions_pb2 import TaskSchedule, TaskVersion
+from raftsched.model import levels
+from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.cluster import list_workers
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.store import keys, rows
-from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags, task_versions
+from raftsched.store.environment import View, level_of
+from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import get_declaration, owned_keys
 from raftsched.store.jobs.names import current_job
 from raftsched.store.meta import meta_keys
@@ -29,6 +35,15 @@ from raftsched.v1 import apply_pb2
 GRACE_MS = 15_000
 # The application that owns the schedules of all workers without a chosen name. The others use "tasks.NAME".
 UNNAMED = "tasks"
+DORMANT_MAX_MS = 30 * DAY_MS
+# The beginnings of the handlers of a Celery application's schedules, and of its beat process (celery/beat/names.py).
+_BEAT_ENTRY, _BEAT_PROCESS = "beat:", "beat-lease:"
+
+
+class Change(Enum):
+    MAKE_DORMANT = auto()
+    WAKE = auto()
+    REMOVE = auto()
 
 
 def application_of(version: TaskVersion) -> str:
@@ -73,7 +88,7 @@ class Decision:
         self.version = self._versions.get(digest, TaskVersion())
         self._tasks = set(self.version.tasks)
         self._owner, self._unnamed = f"{namespace}/{application_of(self.version)}", f"{namespace}/{UNNAMED}"
-        now_ms = view.state().now_ms
+        self._now_ms = now_ms = view.state().now_ms
 
         def is_recent(time_ms: int) -> bool:
             # After a rewind of the clock, the time may be far in the future.
@@ -107,39 +122,73 @@ class Decision:
         return self._newest.get(schedule.name) == self._digest and not (is_same and declared.owner == self._owner)
 
     @cached_property
-    def obsolete(self) -> dict[str, Declaration]:
-        """The schedules to remove now, by name."""
-        return {one.name: one for one in self._unwanted if self._is_own(one)}
+    def changes(self) -> dict[str, Change]:
+        """What to change now apart from definitions, by the schedule's name."""
+        own = filter(None, (get_declaration(self._view, self._key(one.name)) for one in self.version.schedules))
+        changes = {one.name: Change.WAKE for one in own if dormancy.is_dormant(self._view, one.id)}
+        for declared, job in self._absent:
+            if self._is_own(declared) and (change := self._change_of_absent(declared, job)):
+                changes[declared.name] = change
+        return changes
+
+    def _change_of_absent(self, declared: Declaration, job: JobRecord) -> Change | None:
+        if self._may_be_undeclared(declared, job):
+            # If this version has the task too, that worker may be one of its own, which has yet to declare.
+            return Change.WAKE if job.paused_ms and declared.name not in self._tasks else None
+        if self._is_given_up(declared.name, job):
+            return Change.REMOVE
+        return None if job.paused_ms else Change.MAKE_DORMANT
+
+    def _is_given_up(self, name: str, job: JobRecord) -> bool:
+        """Whether more than the absence of its workers shows that a schedule is not wanted."""
+        if self._at_once or level_of(self._view) < levels.DORMANT_SCHEDULES:
+            return True
+        if 0 < job.paused_ms <= self._now_ms - DORMANT_MAX_MS:
+            return True
+        if name.startswith(_BEAT_ENTRY):
+            # A running `celery beat` takes over the entries that have no job.
+            return any(handler.startswith(_BEAT_PROCESS) for handler in self._undeclared[0])
+        # The task is still there, in code that is newer than any with its schedule.
+        return name in self._tasks and name not in self._of_newer_versions
+
+    @cached_property
+    def _of_newer_versions(self) -> set[str]:
+        newer = takewhile(self._digest.__ne__, reversed(self._versions))
+        return {one.name for digest in newer for one in self._versions[digest].schedules}
 
     @property
     def orphans(self) -> list[str]:
-        """The names of the unwanted schedules that look like this application's, but may be another's."""
-        return [
-            one.name
-            for one in self._unwanted
-            if not self._is_own(one)
-            and (self._in_packages(one.name) or (one.owner == self._owner and one.name in self._related))
-        ]
+        """The names of the absent schedules that stay: this application's dormant ones, and those that look like its
+        own, but may be another's.
+        """
+
+        def stays(one: Declaration) -> bool:
+            if self._is_own(one):
+                return self.changes.get(one.name) is not Change.REMOVE
+            return self._in_packages(one.name) or (one.owner == self._owner and one.name in self._related)
+
+        return [one.name for one, job in self._absent if stays(one) and not self._may_be_undeclared(one, job)]
 
     @cached_property
-    def _unwanted(self) -> list[Declaration]:
-        """The unpaused schedules that no live version has, among those that could be this application's."""
+    def _absent(self) -> list[tuple[Declaration, JobRecord]]:
+        """The schedules that no live version has, among those that could be this application's.
+
+        Each job is either waiting or dormant.
+        """
         if not self._may_remove:
             return []
         candidates = {key for owner in (self._owner, self._unnamed) for key in owned_keys(self._view, owner)}
         candidates.update(map(self._key, self._related.keys() - self._newest.keys()))
-        found = (get_declaration(self._view, key) for key in candidates)
-        unwanted = [one for one in found if one is not None and self._is_unwanted(one)]
-        return sorted(unwanted, key=lambda one: one.name)
+        found = filter(None, (get_declaration(self._view, key) for key in candidates))
+        return sorted(((one, job) for one in found if (job := self._absent_job(one))), key=lambda pair: pair[0].name)
 
-    def _is_unwanted(self, declared: Declaration) -> bool:
+    def _absent_job(self, declared: Declaration) -> JobRecord | None:
         if declared.name in self._newest or declared.kind != apply_pb2.RESOURCE_KIND_JOB:
-            return False
+            return None
         is_schedule = f"{declared.owner}.".startswith(f"{self._unnamed}.")
         job = get_job(self._view, declared.id) if is_schedule else None
-        if job is None or job.row.state not in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS):
-            return False
-        return self._at_once or not self._may_be_undeclared(declared, job)
+        is_waiting = job is not None and job.row.state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS)
+        return job if is_waiting or dormancy.is_dormant(self._view, declared.id) else None
 
     def _may_be_undeclared(self, declared: Declaration, job: JobRecord) -> bool:
         """Whether a worker that has declared nothing, such as one of 0.4.0, may have the schedule.
@@ -147,6 +196,8 @@ class Decision:
         A worker that accepts any handler counts only for a job that an earlier release has written. Otherwise a
         general-purpose worker would keep every schedule of its queues.
         """
+        if self._at_once:
+            return False
         handlers, queues = self._undeclared
         return job.profile.handler in handlers or (not declared.task_definition and job.profile.queue in queues)
 

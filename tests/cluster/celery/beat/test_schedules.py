@@ -104,8 +104,8 @@ def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(ne
 
     shop.settings["beat_schedule"] = every(1, "kept")
     shop.start_worker("--pool=solo")
-    ended = (JobState.CANCELLED, JobState.COMPLETED)
-    until(lambda: shop.client.get("beat:shop:old").state in ended, "the removed entry's schedule ends", 60)
+    until(lambda: shop.client.get("beat:shop:old").state is JobState.PAUSED, "the removed entry is dormant", 60)
+    shop.client.cancel("beat:shop:old")
     until(lambda: {one.state for one in ticks(shop, "old")} == {ExecutionState.SUCCEEDED, ExecutionState.CANCELLED})
     assert len(settled_ticks(shop, "kept", 3)) == len(sent(shop, "kept"))
 

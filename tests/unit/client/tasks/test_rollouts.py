@@ -13,12 +13,25 @@ from typing import Any
 import pytest
 
 from raftsched.api.apply import rollout
-from raftsched.client import AccessMode, Client, InvalidField, JobSpec, JobState, PermissionDenied, Role, Worker
+from raftsched.client import (
+    AccessMode,
+    BulkKind,
+    CatchUpPolicy,
+    Client,
+    InvalidField,
+    JobSpec,
+    JobState,
+    OverlapPolicy,
+    PermissionDenied,
+    Role,
+    Worker,
+)
 from raftsched.client.tasks.schedules import Registrar
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.state.commands.declare_tasks import STOPPED_MAX
-from raftsched.state.queries.task_schedules import GRACE_MS
+from raftsched.state.queries.task_schedules import DORMANT_MAX_MS, GRACE_MS
 from raftsched.state.results import SessionOpened
+from raftsched.store.jobs import dormancy
 from tests.soak import seeds
 from tests.unit.api.apply.support import handlers_in
 from tests.unit.api.support import START_MS, Api, running_api
@@ -102,7 +115,7 @@ class Fleet:
                 await self.run_round(worker)
 
     async def stored(self) -> dict[str, int]:
-        jobs = [job async for job in self.client.list(linearizable=True)]
+        jobs = [job async for job in self.client.list(linearizable=True) if job.pause_note != dormancy.NOTE]
         return {job.name: job.priority for job in jobs if job.state in (JobState.SCHEDULED, JobState.PAUSED)}
 
 
@@ -123,6 +136,7 @@ class Model:
         self.leader_s = -GRACE_S
         self.jobs: dict[str, int] = {}
         self.paused: set[str] = set()
+        self.dormant: dict[str, int] = {}
 
     def count(self, code: Code, change: int, now_s: int) -> None:
         if code not in self.versions:
@@ -139,12 +153,17 @@ class Model:
             for at, one in enumerate(self.versions)
             if is_patient or self.workers[at] or now_s < self.since_s[at] + GRACE_S
         ]
-        for name in {*code, *self.jobs}:
+        newer = self.versions[self.versions.index(code) :]
+        for name in {*code, *self.jobs, *self.dormant}:
+            if code.get(name) and name in self.dormant:
+                self.jobs[name] = self.dormant.pop(name)
             having = [one for one in live if one.get(name)]
             if (kind := code.get(name)) and (having[-1] == code or name not in self.jobs):
                 self.jobs[name] = kind
             elif not having and name not in self.paused:
-                self.jobs.pop(name, None)
+                was = self.jobs.pop(name, None) or self.dormant.pop(name, None)
+                if was and (name not in code or any(one.get(name) for one in newer)):
+                    self.dormant[name] = was
 
 
 @pytest.mark.parametrize("seed", seeds(3, 40))
@@ -213,6 +232,67 @@ async def test_a_canary_changes_schedules_at_once_and_until_it_dies(fleet: Fleet
     fleet.core.apply(Command(renew={"sessions": [{"session": canary.session, "draining": True}]}))
     await fleet.wait()
     assert await fleet.stored() == old.code
+
+
+@pytest.mark.parametrize(
+    ("policy", "returns_as", "ran"),
+    [
+        (CatchUpPolicy.LATEST, "the same", [40, 60]),
+        (CatchUpPolicy.ALL, "the same", [20, 40, 60]),
+        (CatchUpPolicy.NONE, "the same", [60]),
+        (CatchUpPolicy.LATEST, "rescheduled", [40, 55]),
+        (CatchUpPolicy.LATEST, "voting", [40, 60]),
+        (CatchUpPolicy.LATEST, "undeclared", [40, 60]),
+    ],
+)
+async def test_a_schedule_catches_up_after_an_outage_of_its_workers(
+    fleet: Fleet, policy: CatchUpPolicy, returns_as: str, ran: list[int]
+) -> None:
+    settings = {"cron": "*/20 * * * * *", "catch_up": policy, "overlap": OverlapPolicy.ALLOW}
+    fleet.stop(await fleet.start({"bill": 1}, **settings))
+    await fleet.start({"mail": None})
+    await fleet.wait(45)
+    job = await fleet.client.get("bill")
+    assert (job.state, job.pause_note, fleet.ran) == (JobState.PAUSED, dormancy.NOTE, [])
+    if returns_as == "undeclared":
+        fleet.open_session({"bill": 1})
+    else:
+        settings |= {"cron": "55 * * * * *"} if returns_as == "rescheduled" else {}
+        await fleet.start({"bill": 1}, votes=returns_as == "voting", **settings)
+    await fleet.wait(15)
+    assert ((await fleet.client.get("bill")).id, [second for _, second in fleet.ran]) == (job.id, ran)
+    assert sum([one.count async for one in fleet.client.skipped(job.id)]) == 3 - len(ran)
+
+
+async def test_a_dormant_schedule_that_is_paused_by_hand_does_not_wake(fleet: Fleet) -> None:
+    fleet.stop(await fleet.start({"a": 1}))
+    await fleet.start({})
+    await fleet.wait()
+    assert (await fleet.client.preview_bulk_action(BulkKind.PAUSE_JOBS, handler="a")).count == 1
+    await fleet.client.pause("a")
+    await fleet.start({"a": 1})
+    await fleet.wait()
+    assert (await fleet.client.get("a")).state is JobState.PAUSED
+
+
+@pytest.mark.parametrize("evidence", ["a month", "newer code", "a script", "a beat process"])
+async def test_a_dormant_schedule_is_removed_once_it_is_known_to_be_unwanted(fleet: Fleet, evidence: str) -> None:
+    name = "beat:shop:a" if evidence == "a beat process" else "a"
+    await fleet.start({})
+    fleet.stop(await fleet.start({name: 1}))
+    await fleet.wait(20)
+    assert (job := await fleet.client.get(name)).state is JobState.PAUSED
+    if evidence == "a script":
+        await registrar({}).register(fleet.client)
+    elif evidence == "a beat process":
+        fleet.open_session({"beat-lease:shop": None})
+    else:
+        fleet.stop(*fleet.workers)
+        fleet.core.now_ms += DORMANT_MAX_MS * (evidence == "a month")
+        await fleet.start({name: None} if evidence == "newer code" else {})
+    await fleet.wait(20)
+    assert (await fleet.client.get(job.id)).state is JobState.CANCELLED
+    assert [one async for one in fleet.client.skipped(job.id)]
 
 
 async def test_a_changed_cron_runs_each_tick_once(fleet: Fleet) -> None:
@@ -325,7 +405,7 @@ async def test_a_finite_schedule_starts_although_the_first_session_is_lost(fleet
     assert await fleet.stored() == {"a": 1}
 
 
-async def test_a_removed_finite_schedule_returns_with_its_worker(fleet: Fleet) -> None:
+async def test_a_dormant_finite_schedule_returns_with_its_worker(fleet: Fleet) -> None:
     await fleet.start({})
     fleet.stop(cut_off := await fleet.start({"a": 1}, every=20, max_runs=1))
     await fleet.wait()
@@ -335,7 +415,7 @@ async def test_a_removed_finite_schedule_returns_with_its_worker(fleet: Fleet) -
     await fleet.wait(30)
     await fleet.client.delete("a")
     await fleet.wait()
-    assert (await fleet.stored(), fleet.ran) == ({}, [("a", 40)])
+    assert (await fleet.stored(), fleet.ran) == ({}, [("a", 20)])
 
 
 async def test_a_rollback_continues_a_schedule_that_the_newer_version_has_ended(fleet: Fleet) -> None:
@@ -370,13 +450,13 @@ async def test_a_level_that_rises_during_a_rollout_keeps_the_newer_schedule(flee
         ("", "", "billing.tasks.a", True),
     ],
 )
-async def test_the_schedule_of_a_moved_task_is_removed_or_reported(
+async def test_the_schedule_of_a_moved_task_is_reported_and_stopped_if_it_is_the_applications(
     fleet: Fleet, caplog: pytest.LogCaptureFixture, was: str, now: str, task: str, stays: bool
 ) -> None:
     fleet.stop(await fleet.start({task: 1, "shop.tasks.mail": None}, was))
     await fleet.start({"shop.jobs.a": 1, "shop.jobs.mail": None}, now)
     await fleet.wait()
-    assert (task in await fleet.stored(), f"{task} has no task here" in caplog.text) == (stays, stays)
+    assert (task in await fleet.stored(), f"{task} has no task here" in caplog.text) == (stays, True)
 
 
 async def test_an_invalid_version_does_not_count(fleet: Fleet) -> None:
@@ -401,7 +481,7 @@ async def test_an_application_removes_its_own_schedules_only(
         await fleet.wait(25)
         assert (await staging.get("shop.a")).state is JobState.SCHEDULED
     assert (await fleet.stored()).keys() == {"blog.a", "shop.admin.a", "shop.old", "wiki.a", "shop.mail"}
-    assert caplog.text.count("has no task here") == caplog.text.count("shop.old has no task here") == 1
+    assert [one.args for one in caplog.records if "has no task here" in one.message] == [("shop.a",), ("shop.old",)]
 
 
 async def test_named_applications_may_share_a_schedule(fleet: Fleet) -> None:
@@ -433,7 +513,7 @@ async def test_changes_need_the_callers_rights_and_are_audited(fleet: Fleet) -> 
         await fleet.start({})
         await fleet.wait()
         records = [(one.action, one.caller.name) async for one in fleet.client.audit("a")]
-        assert records == [("job.prune", "ed"), ("job.create", "ed")]
+        assert records == [("job.update", "ed"), ("job.create", "ed")]
 
 
 async def test_stopped_versions_are_forgotten(fleet: Fleet) -> None:

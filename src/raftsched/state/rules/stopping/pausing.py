@@ -15,7 +15,7 @@ from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, outages, overlap_queue, predecessor_runs
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.jobs import dormancy, job_table, retirement_flags
 from raftsched.v1 import event_pb2
 
 _PAUSABLE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
@@ -24,13 +24,13 @@ _PAUSABLE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Pauses a job. Raises InvalidField, JobNotFound or JobStateForbids.
 
-    If the job is already paused, a new note replaces the old one.
+    If the job is already paused, a new note replaces the old one. A dormant job no longer resumes by itself.
     """
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
     packed_job, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
-        if command.note:
+        if command.note or dormancy.is_dormant(context.writer, command.job):
             _replace_note(context, packed_job, command.note)
         return JobChanged(command.job)
     if completed_pause.is_paused(context, packed_job):
