@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 # An iteration of the core thread is *long* if it has used this much CPU time.
 LONG_FROM_S = 0.005
-# After this time both threads run again, so a stalled one cannot stop the other. It bounds what a turn adds to a read.
+# After this time both threads run again, so a stalled one cannot stop the other. A read may wait for several turns.
 LONGEST_TURN_S = 0.25
 # The event loop has caught up when one of its iterations takes less than this.
 _IDLE_LOOP_S = 0.000_05
