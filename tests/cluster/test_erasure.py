@@ -32,7 +32,7 @@ def delete_and_erase(cluster: Cluster, kept_jobs: int) -> None:
     worker = cluster.start_worker("worker")
     with SyncClient(list(cluster.addresses.values())) as client:
         # The handler returns the key as its result.
-        names = {f"customer-{size}": {"key": MARKER * size} for size in (1, 40, 1_000)}
+        names = {f"customer-{size}": {"key": MARKER * size, "card": MARKER} for size in (1, 40, 1_000)}
         for name, payload in names.items():
             client.create("record", name=name, payload=payload)
         kept = {client.create("record", payload=bytes(200_000), delay=86_400).id for _ in range(kept_jobs)}
@@ -40,8 +40,8 @@ def delete_and_erase(cluster: Cluster, kept_jobs: int) -> None:
     cluster.wait_drained()
     worker.kill()
     assert backup_has_marker(cluster)
-    for name in names:
-        follow(delete, cluster, 1, {"customer-4711": name})
+    command("job", "cancel", "--text", MARKER, "--yes", "--wait", "--json", nodes=cluster.addresses.values())
+    follow(delete, cluster, 1, {"email=ann@example.org": f"card={MARKER} --yes"})
     until(lambda: not backup_has_marker(cluster), "the data has left the state")
     cluster.wait_equal_digests()
     for number in cluster.nodes:

@@ -34,9 +34,28 @@ def test_a_sent_task_is_found_by_name_argument_or_key(visitor: Visitor, shop: Sh
     visitor.sees("argument or key contains", f"{name}/11", "Found 1 job", within=visitor.dialog)
     visitor.confirm("Delete them")
     record = visitor.card("Bulk actions").get_by_role("listitem").first
-    visitor.sees("Delete jobs: 1 of 1", f"argument or key contains: {name}/11", within=record)
+    visitor.sees("Delete jobs: 1 of 1", "argument or key contains: (hidden)", within=record)
     assert [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[:1]
     shop.call("POST", f"jobs/{jobs[0]}:delete")
+
+
+def test_a_part_shows_its_different_matches_and_an_argument_is_exact(visitor: Visitor, shop: Shop, name: str) -> None:
+    jobs = [send(shop, f"{name}.ship", {name: order}, delay="86400s") for order in (4711, 47110)]
+    visitor.open(shop.url, f"jobs?q={name}%3D4711")
+    visitor.press("Delete")
+    visitor.sees("Found 2 jobs", f"{name}=47110", within=visitor.dialog)
+    expect(visitor.dialog.get_by_role("button", name="Delete them")).to_be_disabled()
+    visitor.dialog.get_by_label("type 2 to take them all").fill("2")
+    expect(visitor.dialog.get_by_role("button", name="Delete them")).to_be_enabled()
+    visitor.dialog.get_by_role("button", name="Close").click()
+    visitor.main.get_by_label("Argument", exact=True).fill(f"{name}=4711")
+    visitor.page.keyboard.press("Enter")
+    expect(visitor.row("")).to_have_count(1)
+    visitor.press("Delete")
+    visitor.sees("Argument is exactly", "Found 1 job", within=visitor.dialog)
+    visitor.confirm("Delete them")
+    until(lambda: [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[1:])
+    shop.call("POST", f"jobs/{jobs[1]}:delete")
 
 
 def test_arguments_and_keys_stay_harmless_text(visitor: Visitor, shop: Shop, name: str) -> None:

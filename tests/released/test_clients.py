@@ -269,4 +269,6 @@ async def test_an_old_node_refuses_a_search_in_payloads_and_lists_without_previe
         where: Any = {field: "4711"}
         with pytest.raises(NodeTooOld, match=r"0\.5\.0"):
             await anext(client.list(**where))
+    with pytest.raises(NodeTooOld, match=r"0\.6\.0"):
+        await anext(client.list(arguments={"0": 4711}))
     assert job.id in [one.id async for one in client.list(payload_previews=True) if not one.payload_preview]

@@ -153,6 +153,8 @@ type BulkAction struct {
 	Id   uint64   `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind BulkKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.BulkKind" json:"kind,omitempty"`
 	// Each item is matched against the filter when the action reaches it, not when the action starts.
+	// From cluster level 6 on, an action that has ended has "(hidden)" in place of each substring, argument value and job
+	// key, since those may be personal data.
 	//
 	// Types that are valid to be assigned to Filter:
 	//
@@ -581,7 +583,11 @@ type PreviewBulkActionResponse struct {
 	// yet.
 	ExampleIds []uint64 `protobuf:"varint,5,rep,packed,name=example_ids,json=exampleIds,proto3" json:"example_ids,omitempty"`
 	// For BulkAction.due_jobs; take it from the first page. Unset if the action selects no due jobs.
-	DueJobs       *DueJobs `protobuf:"bytes,6,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
+	DueJobs *DueJobs `protobuf:"bytes,6,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
+	// The different texts in which this page has found the filter's substrings; empty if the filter has none. Show them
+	// before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of
+	// equal texts from all pages, and keep the first 10 in that order.
+	Matches       []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -658,6 +664,68 @@ func (x *PreviewBulkActionResponse) GetDueJobs() *DueJobs {
 	return nil
 }
 
+func (x *PreviewBulkActionResponse) GetMatches() []*BulkMatch {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+// One of the different texts that a substring matches.
+type BulkMatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The substring with the rest of its value, which is in lower case: "order_id=47110" for the substring "4711".
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// The number of items in which this is the first match.
+	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BulkMatch) Reset() {
+	*x = BulkMatch{}
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BulkMatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BulkMatch) ProtoMessage() {}
+
+func (x *BulkMatch) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BulkMatch.ProtoReflect.Descriptor instead.
+func (*BulkMatch) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *BulkMatch) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *BulkMatch) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 type CreateBulkActionRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action *BulkAction            `protobuf:"bytes,1,opt,name=action,proto3" json:"action,omitempty"`
@@ -670,7 +738,7 @@ type CreateBulkActionRequest struct {
 
 func (x *CreateBulkActionRequest) Reset() {
 	*x = CreateBulkActionRequest{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[5]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -682,7 +750,7 @@ func (x *CreateBulkActionRequest) String() string {
 func (*CreateBulkActionRequest) ProtoMessage() {}
 
 func (x *CreateBulkActionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[5]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -695,7 +763,7 @@ func (x *CreateBulkActionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBulkActionRequest.ProtoReflect.Descriptor instead.
 func (*CreateBulkActionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CreateBulkActionRequest) GetAction() *BulkAction {
@@ -722,7 +790,7 @@ type CreateBulkActionResponse struct {
 
 func (x *CreateBulkActionResponse) Reset() {
 	*x = CreateBulkActionResponse{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[6]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +802,7 @@ func (x *CreateBulkActionResponse) String() string {
 func (*CreateBulkActionResponse) ProtoMessage() {}
 
 func (x *CreateBulkActionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[6]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +815,7 @@ func (x *CreateBulkActionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBulkActionResponse.ProtoReflect.Descriptor instead.
 func (*CreateBulkActionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateBulkActionResponse) GetAction() *BulkAction {
@@ -774,7 +842,7 @@ type GetBulkActionRequest struct {
 
 func (x *GetBulkActionRequest) Reset() {
 	*x = GetBulkActionRequest{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[7]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +854,7 @@ func (x *GetBulkActionRequest) String() string {
 func (*GetBulkActionRequest) ProtoMessage() {}
 
 func (x *GetBulkActionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[7]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +867,7 @@ func (x *GetBulkActionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBulkActionRequest.ProtoReflect.Descriptor instead.
 func (*GetBulkActionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetBulkActionRequest) GetId() uint64 {
@@ -826,7 +894,7 @@ type GetBulkActionResponse struct {
 
 func (x *GetBulkActionResponse) Reset() {
 	*x = GetBulkActionResponse{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[8]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +906,7 @@ func (x *GetBulkActionResponse) String() string {
 func (*GetBulkActionResponse) ProtoMessage() {}
 
 func (x *GetBulkActionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[8]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +919,7 @@ func (x *GetBulkActionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBulkActionResponse.ProtoReflect.Descriptor instead.
 func (*GetBulkActionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetBulkActionResponse) GetAction() *BulkAction {
@@ -879,7 +947,7 @@ type ListBulkActionsRequest struct {
 
 func (x *ListBulkActionsRequest) Reset() {
 	*x = ListBulkActionsRequest{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[9]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +959,7 @@ func (x *ListBulkActionsRequest) String() string {
 func (*ListBulkActionsRequest) ProtoMessage() {}
 
 func (x *ListBulkActionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[9]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +972,7 @@ func (x *ListBulkActionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBulkActionsRequest.ProtoReflect.Descriptor instead.
 func (*ListBulkActionsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListBulkActionsRequest) GetPageSize() uint32 {
@@ -939,7 +1007,7 @@ type ListBulkActionsResponse struct {
 
 func (x *ListBulkActionsResponse) Reset() {
 	*x = ListBulkActionsResponse{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[10]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1019,7 @@ func (x *ListBulkActionsResponse) String() string {
 func (*ListBulkActionsResponse) ProtoMessage() {}
 
 func (x *ListBulkActionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[10]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1032,7 @@ func (x *ListBulkActionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBulkActionsResponse.ProtoReflect.Descriptor instead.
 func (*ListBulkActionsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListBulkActionsResponse) GetActions() []*BulkAction {
@@ -999,7 +1067,7 @@ type CancelBulkActionRequest struct {
 
 func (x *CancelBulkActionRequest) Reset() {
 	*x = CancelBulkActionRequest{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[11]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1079,7 @@ func (x *CancelBulkActionRequest) String() string {
 func (*CancelBulkActionRequest) ProtoMessage() {}
 
 func (x *CancelBulkActionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[11]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1092,7 @@ func (x *CancelBulkActionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBulkActionRequest.ProtoReflect.Descriptor instead.
 func (*CancelBulkActionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CancelBulkActionRequest) GetId() uint64 {
@@ -1051,7 +1119,7 @@ type CancelBulkActionResponse struct {
 
 func (x *CancelBulkActionResponse) Reset() {
 	*x = CancelBulkActionResponse{}
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[12]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1131,7 @@ func (x *CancelBulkActionResponse) String() string {
 func (*CancelBulkActionResponse) ProtoMessage() {}
 
 func (x *CancelBulkActionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_bulk_proto_msgTypes[12]
+	mi := &file_raftsched_v1_bulk_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1144,7 @@ func (x *CancelBulkActionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBulkActionResponse.ProtoReflect.Descriptor instead.
 func (*CancelBulkActionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CancelBulkActionResponse) GetAction() *BulkAction {
@@ -1139,7 +1207,7 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xdf\x01\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\x92\x02\n" +
 	"\x19PreviewBulkActionResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -1147,7 +1215,11 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\tnewest_id\x18\x04 \x01(\x04R\bnewestId\x12\x1f\n" +
 	"\vexample_ids\x18\x05 \x03(\x04R\n" +
 	"exampleIds\x120\n" +
-	"\bdue_jobs\x18\x06 \x01(\v2\x15.raftsched.v1.DueJobsR\adueJobs\"~\n" +
+	"\bdue_jobs\x18\x06 \x01(\v2\x15.raftsched.v1.DueJobsR\adueJobs\x121\n" +
+	"\amatches\x18\a \x03(\v2\x17.raftsched.v1.BulkMatchR\amatches\"5\n" +
+	"\tBulkMatch\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"~\n" +
 	"\x17CreateBulkActionRequest\x120\n" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\"\n" +
 	"\n" +
@@ -1214,7 +1286,7 @@ func file_raftsched_v1_bulk_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_bulk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_bulk_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_raftsched_v1_bulk_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_raftsched_v1_bulk_proto_goTypes = []any{
 	(BulkKind)(0),                     // 0: raftsched.v1.BulkKind
 	(BulkState)(0),                    // 1: raftsched.v1.BulkState
@@ -1223,56 +1295,58 @@ var file_raftsched_v1_bulk_proto_goTypes = []any{
 	(*BulkRefusal)(nil),               // 4: raftsched.v1.BulkRefusal
 	(*PreviewBulkActionRequest)(nil),  // 5: raftsched.v1.PreviewBulkActionRequest
 	(*PreviewBulkActionResponse)(nil), // 6: raftsched.v1.PreviewBulkActionResponse
-	(*CreateBulkActionRequest)(nil),   // 7: raftsched.v1.CreateBulkActionRequest
-	(*CreateBulkActionResponse)(nil),  // 8: raftsched.v1.CreateBulkActionResponse
-	(*GetBulkActionRequest)(nil),      // 9: raftsched.v1.GetBulkActionRequest
-	(*GetBulkActionResponse)(nil),     // 10: raftsched.v1.GetBulkActionResponse
-	(*ListBulkActionsRequest)(nil),    // 11: raftsched.v1.ListBulkActionsRequest
-	(*ListBulkActionsResponse)(nil),   // 12: raftsched.v1.ListBulkActionsResponse
-	(*CancelBulkActionRequest)(nil),   // 13: raftsched.v1.CancelBulkActionRequest
-	(*CancelBulkActionResponse)(nil),  // 14: raftsched.v1.CancelBulkActionResponse
-	(*JobFilter)(nil),                 // 15: raftsched.v1.JobFilter
-	(*ExecutionFilter)(nil),           // 16: raftsched.v1.ExecutionFilter
-	(*Caller)(nil),                    // 17: raftsched.v1.Caller
-	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
-	(*ReadOptions)(nil),               // 19: raftsched.v1.ReadOptions
+	(*BulkMatch)(nil),                 // 7: raftsched.v1.BulkMatch
+	(*CreateBulkActionRequest)(nil),   // 8: raftsched.v1.CreateBulkActionRequest
+	(*CreateBulkActionResponse)(nil),  // 9: raftsched.v1.CreateBulkActionResponse
+	(*GetBulkActionRequest)(nil),      // 10: raftsched.v1.GetBulkActionRequest
+	(*GetBulkActionResponse)(nil),     // 11: raftsched.v1.GetBulkActionResponse
+	(*ListBulkActionsRequest)(nil),    // 12: raftsched.v1.ListBulkActionsRequest
+	(*ListBulkActionsResponse)(nil),   // 13: raftsched.v1.ListBulkActionsResponse
+	(*CancelBulkActionRequest)(nil),   // 14: raftsched.v1.CancelBulkActionRequest
+	(*CancelBulkActionResponse)(nil),  // 15: raftsched.v1.CancelBulkActionResponse
+	(*JobFilter)(nil),                 // 16: raftsched.v1.JobFilter
+	(*ExecutionFilter)(nil),           // 17: raftsched.v1.ExecutionFilter
+	(*Caller)(nil),                    // 18: raftsched.v1.Caller
+	(*timestamppb.Timestamp)(nil),     // 19: google.protobuf.Timestamp
+	(*ReadOptions)(nil),               // 20: raftsched.v1.ReadOptions
 }
 var file_raftsched_v1_bulk_proto_depIdxs = []int32{
 	0,  // 0: raftsched.v1.BulkAction.kind:type_name -> raftsched.v1.BulkKind
-	15, // 1: raftsched.v1.BulkAction.jobs:type_name -> raftsched.v1.JobFilter
-	16, // 2: raftsched.v1.BulkAction.executions:type_name -> raftsched.v1.ExecutionFilter
+	16, // 1: raftsched.v1.BulkAction.jobs:type_name -> raftsched.v1.JobFilter
+	17, // 2: raftsched.v1.BulkAction.executions:type_name -> raftsched.v1.ExecutionFilter
 	3,  // 3: raftsched.v1.BulkAction.due_jobs:type_name -> raftsched.v1.DueJobs
 	1,  // 4: raftsched.v1.BulkAction.state:type_name -> raftsched.v1.BulkState
 	4,  // 5: raftsched.v1.BulkAction.refusals:type_name -> raftsched.v1.BulkRefusal
-	17, // 6: raftsched.v1.BulkAction.caller:type_name -> raftsched.v1.Caller
-	18, // 7: raftsched.v1.BulkAction.create_time:type_name -> google.protobuf.Timestamp
-	18, // 8: raftsched.v1.BulkAction.end_time:type_name -> google.protobuf.Timestamp
-	18, // 9: raftsched.v1.DueJobs.due_time:type_name -> google.protobuf.Timestamp
+	18, // 6: raftsched.v1.BulkAction.caller:type_name -> raftsched.v1.Caller
+	19, // 7: raftsched.v1.BulkAction.create_time:type_name -> google.protobuf.Timestamp
+	19, // 8: raftsched.v1.BulkAction.end_time:type_name -> google.protobuf.Timestamp
+	19, // 9: raftsched.v1.DueJobs.due_time:type_name -> google.protobuf.Timestamp
 	2,  // 10: raftsched.v1.PreviewBulkActionRequest.action:type_name -> raftsched.v1.BulkAction
-	19, // 11: raftsched.v1.PreviewBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
+	20, // 11: raftsched.v1.PreviewBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
 	3,  // 12: raftsched.v1.PreviewBulkActionResponse.due_jobs:type_name -> raftsched.v1.DueJobs
-	2,  // 13: raftsched.v1.CreateBulkActionRequest.action:type_name -> raftsched.v1.BulkAction
-	2,  // 14: raftsched.v1.CreateBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	19, // 15: raftsched.v1.GetBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
-	2,  // 16: raftsched.v1.GetBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	19, // 17: raftsched.v1.ListBulkActionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	2,  // 18: raftsched.v1.ListBulkActionsResponse.actions:type_name -> raftsched.v1.BulkAction
-	2,  // 19: raftsched.v1.CancelBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	5,  // 20: raftsched.v1.BulkService.PreviewBulkAction:input_type -> raftsched.v1.PreviewBulkActionRequest
-	7,  // 21: raftsched.v1.BulkService.CreateBulkAction:input_type -> raftsched.v1.CreateBulkActionRequest
-	9,  // 22: raftsched.v1.BulkService.GetBulkAction:input_type -> raftsched.v1.GetBulkActionRequest
-	11, // 23: raftsched.v1.BulkService.ListBulkActions:input_type -> raftsched.v1.ListBulkActionsRequest
-	13, // 24: raftsched.v1.BulkService.CancelBulkAction:input_type -> raftsched.v1.CancelBulkActionRequest
-	6,  // 25: raftsched.v1.BulkService.PreviewBulkAction:output_type -> raftsched.v1.PreviewBulkActionResponse
-	8,  // 26: raftsched.v1.BulkService.CreateBulkAction:output_type -> raftsched.v1.CreateBulkActionResponse
-	10, // 27: raftsched.v1.BulkService.GetBulkAction:output_type -> raftsched.v1.GetBulkActionResponse
-	12, // 28: raftsched.v1.BulkService.ListBulkActions:output_type -> raftsched.v1.ListBulkActionsResponse
-	14, // 29: raftsched.v1.BulkService.CancelBulkAction:output_type -> raftsched.v1.CancelBulkActionResponse
-	25, // [25:30] is the sub-list for method output_type
-	20, // [20:25] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	7,  // 13: raftsched.v1.PreviewBulkActionResponse.matches:type_name -> raftsched.v1.BulkMatch
+	2,  // 14: raftsched.v1.CreateBulkActionRequest.action:type_name -> raftsched.v1.BulkAction
+	2,  // 15: raftsched.v1.CreateBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	20, // 16: raftsched.v1.GetBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
+	2,  // 17: raftsched.v1.GetBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	20, // 18: raftsched.v1.ListBulkActionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	2,  // 19: raftsched.v1.ListBulkActionsResponse.actions:type_name -> raftsched.v1.BulkAction
+	2,  // 20: raftsched.v1.CancelBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	5,  // 21: raftsched.v1.BulkService.PreviewBulkAction:input_type -> raftsched.v1.PreviewBulkActionRequest
+	8,  // 22: raftsched.v1.BulkService.CreateBulkAction:input_type -> raftsched.v1.CreateBulkActionRequest
+	10, // 23: raftsched.v1.BulkService.GetBulkAction:input_type -> raftsched.v1.GetBulkActionRequest
+	12, // 24: raftsched.v1.BulkService.ListBulkActions:input_type -> raftsched.v1.ListBulkActionsRequest
+	14, // 25: raftsched.v1.BulkService.CancelBulkAction:input_type -> raftsched.v1.CancelBulkActionRequest
+	6,  // 26: raftsched.v1.BulkService.PreviewBulkAction:output_type -> raftsched.v1.PreviewBulkActionResponse
+	9,  // 27: raftsched.v1.BulkService.CreateBulkAction:output_type -> raftsched.v1.CreateBulkActionResponse
+	11, // 28: raftsched.v1.BulkService.GetBulkAction:output_type -> raftsched.v1.GetBulkActionResponse
+	13, // 29: raftsched.v1.BulkService.ListBulkActions:output_type -> raftsched.v1.ListBulkActionsResponse
+	15, // 30: raftsched.v1.BulkService.CancelBulkAction:output_type -> raftsched.v1.CancelBulkActionResponse
+	26, // [26:31] is the sub-list for method output_type
+	21, // [21:26] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_bulk_proto_init() }
@@ -1287,15 +1361,15 @@ func file_raftsched_v1_bulk_proto_init() {
 		(*BulkAction_Jobs)(nil),
 		(*BulkAction_Executions)(nil),
 	}
-	file_raftsched_v1_bulk_proto_msgTypes[5].OneofWrappers = []any{}
-	file_raftsched_v1_bulk_proto_msgTypes[11].OneofWrappers = []any{}
+	file_raftsched_v1_bulk_proto_msgTypes[6].OneofWrappers = []any{}
+	file_raftsched_v1_bulk_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_bulk_proto_rawDesc), len(file_raftsched_v1_bulk_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

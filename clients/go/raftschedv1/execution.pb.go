@@ -954,13 +954,15 @@ type ExecutionFilter struct {
 	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
 	// Matches the executions of this job's direct children. Needs cluster level 4.
 	ParentJobId uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
-	// These three fields are those of JobFilter. The payload is the execution's own, if a trigger gave it one, and
+	// These four fields are those of JobFilter. The payload is the execution's own, if a trigger gave it one, and
 	// otherwise its job's present payload. Since 0.5.0.
 	Text string `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
 	// Since 0.5.0.
 	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
 	// Since 0.5.0.
-	Key           string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
+	Key string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
+	// Since 0.6.0.
+	Arguments     map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1126,6 +1128,13 @@ func (x *ExecutionFilter) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *ExecutionFilter) GetArguments() map[string]string {
+	if x != nil {
+		return x.Arguments
+	}
+	return nil
 }
 
 type Attempt struct {
@@ -3573,7 +3582,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"\xf3\x05\n" +
+	"reportTime\"\xfd\x06\n" +
 	"\x0fExecutionFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x1c.raftsched.v1.ExecutionStateR\x06states\x12\x18\n" +
@@ -3597,8 +3606,12 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x12\x12\n" +
 	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
-	"\x03key\x18\x19 \x01(\tR\x03key\x1a9\n" +
+	"\x03key\x18\x19 \x01(\tR\x03key\x12J\n" +
+	"\targuments\x18\x1a \x03(\v2,.raftsched.v1.ExecutionFilter.ArgumentsEntryR\targuments\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eArgumentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
 	"\aAttempt\x12\x16\n" +
@@ -3872,7 +3885,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -3918,116 +3931,118 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(*WaitForResultsResponse)(nil),         // 41: raftsched.v1.WaitForResultsResponse
 	(*AwaitedResult)(nil),                  // 42: raftsched.v1.AwaitedResult
 	nil,                                    // 43: raftsched.v1.ExecutionFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),          // 44: google.protobuf.Timestamp
-	(*Parent)(nil),                         // 45: raftsched.v1.Parent
-	(*ChildCounts)(nil),                    // 46: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 47: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 48: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 49: raftsched.v1.JobName
-	(*durationpb.Duration)(nil),            // 50: google.protobuf.Duration
+	nil,                                    // 44: raftsched.v1.ExecutionFilter.ArgumentsEntry
+	(*timestamppb.Timestamp)(nil),          // 45: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 46: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 47: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 48: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 49: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 50: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 51: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	44, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	45, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	44, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	44, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	44, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	44, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	44, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	45, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	45, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	45, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	45, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	45, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
 	10, // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	44, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	45, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
 	8,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	45, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
-	46, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	46, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	47, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
 	7,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
 	6,  // 14: raftsched.v1.Execution.journal:type_name -> raftsched.v1.JournalSummary
-	44, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	45, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
 	0,  // 16: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
 	43, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	44, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	44, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	44, // 20: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	44, // 21: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	44, // 22: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 23: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	47, // 24: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
-	5,  // 25: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	47, // 26: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 27: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	5,  // 28: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	48, // 29: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	44, // 30: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	3,  // 31: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	44, // 32: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	47, // 33: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	49, // 34: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	15, // 35: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
-	5,  // 36: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	44, // 37: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	47, // 38: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 39: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	18, // 40: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	48, // 41: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	44, // 42: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	44, // 43: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
-	5,  // 44: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	22, // 45: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	44, // 46: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	9,  // 47: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	47, // 48: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	21, // 49: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	48, // 50: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	44, // 51: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	44, // 52: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	47, // 53: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	49, // 54: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	44, // 55: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	44, // 56: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	5,  // 57: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
-	3,  // 58: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	30, // 59: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	48, // 60: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	5,  // 61: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	5,  // 62: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	49, // 63: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	47, // 64: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 65: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	50, // 66: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	49, // 67: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
-	42, // 68: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 69: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	11, // 70: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	13, // 71: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	16, // 72: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	29, // 73: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	32, // 74: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	34, // 75: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	36, // 76: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	38, // 77: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	40, // 78: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	19, // 79: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	23, // 80: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	25, // 81: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	27, // 82: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	12, // 83: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	14, // 84: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	17, // 85: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	31, // 86: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	33, // 87: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	35, // 88: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	37, // 89: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	39, // 90: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	41, // 91: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	20, // 92: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	24, // 93: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	26, // 94: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	28, // 95: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	83, // [83:96] is the sub-list for method output_type
-	70, // [70:83] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	45, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	45, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	44, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
+	45, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	45, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	45, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	2,  // 24: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
+	48, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	5,  // 26: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	48, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 28: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	5,  // 29: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
+	49, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	45, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	3,  // 32: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
+	45, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	48, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	50, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	15, // 36: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
+	5,  // 37: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
+	45, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	48, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 40: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	18, // 41: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
+	49, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	45, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	45, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	5,  // 45: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
+	22, // 46: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	45, // 47: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	9,  // 48: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	48, // 49: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 50: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	49, // 51: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	45, // 52: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	45, // 53: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	48, // 54: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	50, // 55: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	45, // 56: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	45, // 57: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 58: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	3,  // 59: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
+	30, // 60: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	49, // 61: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 62: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 63: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	50, // 64: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	48, // 65: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 66: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	51, // 67: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	50, // 68: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	42, // 69: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 70: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	11, // 71: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	13, // 72: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	16, // 73: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	29, // 74: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	32, // 75: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	34, // 76: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	36, // 77: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	38, // 78: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	40, // 79: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	19, // 80: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	23, // 81: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	25, // 82: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	27, // 83: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	12, // 84: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	14, // 85: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	17, // 86: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	31, // 87: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	33, // 88: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	35, // 89: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	37, // 90: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	39, // 91: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	41, // 92: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	20, // 93: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	24, // 94: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	26, // 95: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	28, // 96: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	84, // [84:97] is the sub-list for method output_type
+	71, // [71:84] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -4053,7 +4068,7 @@ func file_raftsched_v1_execution_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -3397,7 +3397,12 @@ type JobFilter struct {
 	// Like `text`, for the payload only. Since 0.5.0.
 	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
 	// The exact job key, also of a job that has finished. Since 0.5.0.
-	Key           string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
+	Key string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
+	// The JSON payload must have all of these arguments, with exactly these values: order_id=4711 does not match 47110.
+	// A name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument.
+	// The value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only
+	// a string. Up to 10 arguments. The default order is NEWEST, and a bulk action needs cluster level 6. Since 0.6.0.
+	Arguments     map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3521,6 +3526,13 @@ func (x *JobFilter) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *JobFilter) GetArguments() map[string]string {
+	if x != nil {
+		return x.Arguments
+	}
+	return nil
 }
 
 type ListJobsResponse struct {
@@ -5071,7 +5083,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"recentRuns\x12)\n" +
 	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
-	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\x99\x04\n" +
+	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\x9d\x05\n" +
 	"\tJobFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftsched.v1.JobStateR\x05state\x12\x18\n" +
@@ -5085,8 +5097,12 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x12\x12\n" +
 	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
-	"\x03key\x18\x19 \x01(\tR\x03key\x1a9\n" +
+	"\x03key\x18\x19 \x01(\tR\x03key\x12D\n" +
+	"\targuments\x18\x1a \x03(\v2&.raftsched.v1.JobFilter.ArgumentsEntryR\targuments\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eArgumentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x01\n" +
 	"\x10ListJobsResponse\x12%\n" +
@@ -5321,7 +5337,7 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_raftsched_v1_job_proto_goTypes = []any{
 	(IfWaiting)(0),                  // 0: raftsched.v1.IfWaiting
 	(IfRunning)(0),                  // 1: raftsched.v1.IfRunning
@@ -5388,61 +5404,62 @@ var file_raftsched_v1_job_proto_goTypes = []any{
 	(*DeleteJobResponse)(nil),       // 62: raftsched.v1.DeleteJobResponse
 	nil,                             // 63: raftsched.v1.Job.LabelsEntry
 	nil,                             // 64: raftsched.v1.JobFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 65: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 66: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 67: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 68: google.protobuf.FieldMask
+	nil,                             // 65: raftsched.v1.JobFilter.ArgumentsEntry
+	(*timestamppb.Timestamp)(nil),   // 66: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 67: google.protobuf.Duration
+	(*anypb.Any)(nil),               // 68: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),   // 69: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
 	63,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	65,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	66,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
 	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
 	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
 	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	66,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	66,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	67,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	67,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
 	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	66,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	66,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	67,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	67,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
 	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
 	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
 	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	66,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	66,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	67,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	67,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
 	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	65,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	65,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	65,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	65,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	66,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	66,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	66,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	66,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
 	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	66,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	66,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	67,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	67,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
 	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
 	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
 	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	66,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	67,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
 	3,   // 30: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
 	4,   // 31: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	65,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	65,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	66,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	66,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	18,  // 34: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
 	5,   // 35: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	66,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	65,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	65,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	67,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	66,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	66,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
 	6,   // 39: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	66,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	66,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	67,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	67,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
 	7,   // 42: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	66,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	66,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	65,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	67,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	67,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	66,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
 	11,  // 46: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	65,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	65,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	66,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	66,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
 	14,  // 49: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
 	14,  // 50: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
 	14,  // 51: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
@@ -5453,7 +5470,7 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	33,  // 56: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
 	25,  // 57: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
 	34,  // 58: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	67,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	68,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
 	38,  // 60: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
 	37,  // 61: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
 	35,  // 62: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
@@ -5464,66 +5481,67 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	10,  // 67: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
 	64,  // 68: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
 	11,  // 69: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	14,  // 70: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 71: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 72: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 73: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 74: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	68,  // 75: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 76: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 77: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 78: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 79: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 80: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 81: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 82: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	65,  // 83: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	65,  // 84: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 85: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 86: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 87: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 88: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	65,  // 89: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	65,  // 90: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 91: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 92: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	65,  // 93: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	65,  // 94: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	24,  // 95: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 96: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 97: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 98: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 99: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 100: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 101: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 102: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 103: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 104: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 105: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 106: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 107: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 108: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 109: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	25,  // 110: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 111: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 112: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 113: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 114: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 115: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 116: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 117: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 118: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 119: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 120: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 121: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 122: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 123: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 124: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	110, // [110:125] is the sub-list for method output_type
-	95,  // [95:110] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	65,  // 70: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	14,  // 71: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 72: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 73: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 74: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 75: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	69,  // 76: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 77: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 78: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 79: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 80: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 81: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 82: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 83: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	66,  // 84: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	66,  // 85: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 86: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 87: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 88: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 89: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	66,  // 90: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	66,  // 91: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 92: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 93: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	66,  // 94: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	66,  // 95: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	24,  // 96: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 97: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 98: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 99: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 100: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 101: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 102: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 103: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 104: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 105: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 106: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 107: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 108: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 109: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 110: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	25,  // 111: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 112: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 113: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 114: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 115: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 116: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 117: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 118: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 119: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 120: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 121: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 122: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 123: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 124: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 125: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	111, // [111:126] is the sub-list for method output_type
+	96,  // [96:111] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -5563,7 +5581,7 @@ func file_raftsched_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -37,7 +37,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
-from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
+from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkRefusal, BulkState
 from raftsched.client.children import Children, FailedChildren
 from raftsched.client.cluster_values import (
     Alarm,
@@ -237,6 +237,7 @@ __all__ = [
     "BulkAction",
     "BulkActionNotFound",
     "BulkKind",
+    "BulkMatch",
     "BulkPreview",
     "BulkRefusal",
     "BulkState",

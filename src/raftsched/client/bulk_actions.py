@@ -15,6 +15,14 @@ from raftsched.v1 import bulk_pb2
 
 
 @frozen(kw_only=True)
+class BulkMatch:
+    """A text in which a filter's substring was found, such as "order_id=47110", and the number of such items."""
+
+    text: str
+    count: int
+
+
+@frozen(kw_only=True)
 class BulkPreview:
     """The result of `Client.preview_bulk_action`.
 
@@ -29,6 +37,8 @@ class BulkPreview:
     # An opaque value for `create_bulk_action`. CANCEL_EXECUTIONS also cancels runs that are due but have not fired, and
     # so have no execution id yet. This value identifies the jobs of those runs.
     due_jobs: str = ""
+    # The 10 shortest of the different texts that the filter's substrings match. Nodes before 0.6.0 report none.
+    matches: tuple[BulkMatch, ...] = ()
 
 
 @frozen(kw_only=True)
@@ -46,7 +56,7 @@ class BulkAction:
 
     id: int
     kind: BulkKind
-    # The filter with the field names of the API, for display.
+    # The filter with the field names of the API, for display. Once the action has ended, searched texts are hidden.
     filter: Mapping[str, Any]
     note: str
     state: BulkState

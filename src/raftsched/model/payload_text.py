@@ -27,6 +27,11 @@ _BACKSLASH = "\\u005c"
 _SEPARATOR = re.compile(r'[\s"]*([:=,])[\s"]*')
 _PADDING = r'[\s"]*+'
 _NO_VALUE = re.compile(r'(\A[\s",]*|[:=][\s"]*)\Z')
+# An excerpt extends a match to the ends of its value, by at most this many characters on each side.
+_CONTEXT = 40
+_IN_VALUE = re.compile(r"""[^"'{}\[\](),\x00-\x1f]*""")
+# Applies to reversed text: the beginning of a value, and then the name before it.
+_BEFORE = re.compile(r"""((?:(?!\s*:\s*["'])[^"'{}\[\](),\x00-\x1f])*)(?:["']?\s*:\s*["']([^"']*))?""")
 _decode_json = json.JSONDecoder(strict=False).raw_decode
 
 
@@ -38,6 +43,7 @@ class Phrase:
     """
 
     def __init__(self, text: str) -> None:
+        self._text = text
         pieces = _SEPARATOR.split(text.casefold())
         pieces[::2] = map(re.escape, pieces[::2])
         pieces[1::2] = [_PADDING + ("," if one == "," else "[:=]") + _PADDING for one in pieces[1::2]]
@@ -54,7 +60,36 @@ class Phrase:
 
     def is_in_parts(self, parts: Iterable[bytes]) -> bool:
         """Like `is_in_payload`, for consecutive parts. No single step then holds the GIL for long."""
-        return any(map(self.is_in, accumulate(_texts(parts), lambda before, text: before[-_OVERLAP:] + text)))
+        return any(map(self.is_in, _overlapping(parts)))
+
+    def excerpt(self, text: str) -> str:
+        """Returns the first match with the rest of its value and that value's name, or "" if there is no match.
+
+        The phrase `4711` gives `order_id=47110` for `{"order_id": 47110}`. Case, and the padding that a search ignores,
+        make no difference to an excerpt.
+        """
+        return self._excerpt([text])
+
+    def excerpt_of_parts(self, parts: Iterable[bytes]) -> str:
+        return self._excerpt(_overlapping(parts))
+
+    def _excerpt(self, texts: Iterable[str]) -> str:
+        found = None
+        for text in map(str.casefold, texts):
+            found = self._search(text) or found
+            # The value of a match at the end of a part may continue in the next part.
+            if found and found.end() + _CONTEXT <= len(found.string):
+                break
+        if found is None:
+            return ""
+        before = _BEFORE.match(found.string[max(0, found.start() - 2 * _CONTEXT) : found.start()][::-1])
+        after = _IN_VALUE.match(found.string, found.end(), found.end() + _CONTEXT)
+        left = right = ""
+        if before and _IN_VALUE.fullmatch(self._text[0]):
+            left = (f"{before[1]}={before[2]}" if before[2] else before[1])[:_CONTEXT][::-1].lstrip()
+        if after and _IN_VALUE.fullmatch(self._text.rstrip()[-1:]):
+            right = after[0].rstrip()
+        return (left + self._text + right).encode(errors="replace").decode()
 
 
 phrase_of = lru_cache(maxsize=64)(Phrase)
@@ -79,6 +114,10 @@ def _is_binary(beginning: bytes) -> bool:
         return "\0" in codecs.getincrementaldecoder("utf-8")().decode(beginning, len(beginning) < PREVIEW_BYTES)
     except UnicodeDecodeError:
         return True
+
+
+def _overlapping(parts: Iterable[bytes]) -> Iterator[str]:
+    return accumulate(_texts(parts), lambda before, text: before[-_OVERLAP:] + text)
 
 
 def _texts(parts: Iterable[bytes]) -> Iterator[str]:

@@ -15,6 +15,7 @@ from raftsched.model.errors import NodeNotReady
 from raftsched.node import corruption_note
 from raftsched.node.repair import LOG, SET_ASIDE_PREFIX, SNAPSHOTS, STATE, checked_files, open_state
 from raftsched.raft.log import RaftLog
+from raftsched.state.rules import search_texts
 from raftsched.store.environment import unusable
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.scrub import scrub
@@ -30,6 +31,8 @@ class Erased:
     index: int
     now_ms: int
     removed: list[str]
+    # Whether the state may still have a text that a bulk action has searched for.
+    keeps_search_texts: bool
 
 
 def erase(data_dir: Path) -> Erased:
@@ -40,7 +43,7 @@ def erase(data_dir: Path) -> Erased:
         raise NodeNotReady(_NOT_CAUGHT_UP)
     # Opening the store also deletes the copy that an interrupted snapshot or `shrink` has left.
     with checked_files(data_dir / STATE), open_state(data_dir / STATE) as store, store.read() as view:
-        state = view.state()
+        state, keeps_search_texts = view.state(), search_texts.may_remain(view)
     with state_file.open("rb") as file:
         # The last commit's meta page may not be on the disk yet, and the log could no longer make up for its loss.
         system.sync_file(file.fileno())
@@ -55,7 +58,7 @@ def erase(data_dir: Path) -> Erased:
         sync_directory(directory)
     scrub(log_file)
     scrub(state_file)
-    return Erased(state.applied_index, state.now_ms, [one.name for one in set_aside])
+    return Erased(state.applied_index, state.now_ms, [one.name for one in set_aside], keeps_search_texts)
 
 
 def _compact_log(directory: Path, state: StateRow) -> None:

@@ -113,20 +113,30 @@ class PreviewBulkActionRequest(_message.Message):
     def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class PreviewBulkActionResponse(_message.Message):
-    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs")
+    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs", "matches")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     NEWEST_ID_FIELD_NUMBER: _ClassVar[int]
     EXAMPLE_IDS_FIELD_NUMBER: _ClassVar[int]
     DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
+    MATCHES_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: str
     index: int
     newest_id: int
     example_ids: _containers.RepeatedScalarFieldContainer[int]
     due_jobs: DueJobs
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ...) -> None: ...
+    matches: _containers.RepeatedCompositeFieldContainer[BulkMatch]
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., matches: _Optional[_Iterable[_Union[BulkMatch, _Mapping]]] = ...) -> None: ...
+
+class BulkMatch(_message.Message):
+    __slots__ = ("text", "count")
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    text: str
+    count: int
+    def __init__(self, text: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class CreateBulkActionRequest(_message.Message):
     __slots__ = ("action", "request_id")

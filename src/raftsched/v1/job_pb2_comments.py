@@ -191,6 +191,7 @@ COMMENTS = {
     'raftsched.v1.JobFilter.text': 'A substring of the job\'s name, step title, handler, job key or payload, ignoring case. Up to 200 characters. The escapes in a JSON payload are decoded first. Blanks and double quotes next to ":", "=" and "," are ignored, and "=" equals ":", so order_id=4711 matches {"order_id": "4711"}. With this field or one of the next two, the default order is NEWEST, and a bulk action needs cluster level 5. Since 0.5.0.',
     'raftsched.v1.JobFilter.payload_contains': 'Like `text`, for the payload only. Since 0.5.0.',
     'raftsched.v1.JobFilter.key': 'The exact job key, also of a job that has finished. Since 0.5.0.',
+    'raftsched.v1.JobFilter.arguments': 'The JSON payload must have all of these arguments, with exactly these values: order_id=4711 does not match 47110. A name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument. The value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only a string. Up to 10 arguments. The default order is NEWEST, and a bulk action needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.ListJobsResponse.next_page_token': 'Empty on the last page.',
     'raftsched.v1.CancelJobRequest.request_id': 'See PauseJobRequest.request_id.',
     'raftsched.v1.CancelJobRequest.name': 'Finds the job by its name instead of its id.',

@@ -19,6 +19,7 @@ def test_a_task_is_a_job_with_its_name_and_its_id(served: Shop) -> None:
     (job,) = served.client.list(text=result.id, payload_previews=True)
     assert (job.handler, job.priority) == ("shop.add", 7)
     assert job.queue.startswith(f"{served.namespace}.build_large-")
+    assert [one.id for one in served.client.list(arguments={"0": 4_711, "1": 1})] == [job.id]
     assert result.id in job.payload_preview
     assert "(4711, 1)" in job.payload_preview
 

@@ -14,6 +14,7 @@ from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.search_texts import HIDDEN
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.v1 import bulk_pb2
@@ -72,7 +73,7 @@ class BulkWatch:
                 raise Violation(f"bulk action {action.id} continues after its end")
             return
         if strangers := [
-            item for item in step.items if item > action.newest_id or _fails_filter(context, action, item)
+            item for item in step.items if item > action.newest_id or _fails_filter(context, before, item)
         ]:
             raise Violation(f"bulk action {action.id} takes {strangers}, which do not match")
         on_dead_letters = bulk_pb2.BulkKind.Name(action.kind).endswith("DEAD_LETTERS")
@@ -81,7 +82,9 @@ class BulkWatch:
         if action.kind in (bulk_pb2.BULK_KIND_PAUSE_JOBS, bulk_pb2.BULK_KIND_RESUME_JOBS):
             self._exempt(set(step.items))
         if action.state == bulk_pb2.BULK_STATE_DONE:
-            left = [item for item in self._required.pop(action.id) if _is_required(context, action, item)]
+            if action.jobs.name_contains not in ("", HIDDEN) and context.level >= levels.HIDDEN_SEARCH_TEXTS:
+                raise Violation(f"bulk action {action.id} is done, and keeps the text that it has searched for")
+            left = [item for item in self._required.pop(action.id) if _is_required(context, before, item)]
             if len(left) > action.refused:
                 raise Violation(f"bulk action {action.id} is done, and has missed some of {left}")
 

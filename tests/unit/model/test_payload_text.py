@@ -78,3 +78,20 @@ def test_what_a_phrase_matches(wanted: str, payload: bytes, is_found: bool) -> N
 )
 def test_a_preview_is_short_and_valid_text(payload: bytes, shown: str) -> None:
     assert preview(payload[:PREVIEW_BYTES]) == shown
+
+
+@pytest.mark.parametrize(
+    ("phrase", "payload", "excerpt"),
+    [
+        ("order_id=4711", '{"a": 1, "old_order_id": "47110", "b": 2}', "old_order_id=47110"),
+        ("4711", '{"a":1,"sum": 14711.5}', "sum=14711.5"),
+        ("ann@example.org", '{"to":"Jo.Ann@example.org.uk"}', "to=jo.ann@example.org.uk"),
+        ("to=Ann", '{"to": "Ann M\\u00fcller"}', "to=Ann müller"),
+        ('"id":1,', '{"id": 1, "b": 2}', '"id":1,'),
+        ("12", '{"argsrepr":"(7, 123)"}', "123"),
+        ("12", "21", ""),
+    ],
+)
+def test_an_excerpt_has_the_whole_value_wherever_a_part_ends(phrase: str, payload: str, excerpt: str) -> None:
+    for end in range(len(payload)):
+        assert Phrase(phrase).excerpt_of_parts([payload[:end].encode(), payload[end:].encode()]) == excerpt

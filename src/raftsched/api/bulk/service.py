@@ -8,11 +8,12 @@ higher ids alone. A cancel of executions also covers *due jobs*: matching jobs t
 
 import asyncio
 import copy
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from heapq import nsmallest
 from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
@@ -33,6 +34,7 @@ from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
 from raftsched.state.queries.pages import Page
 from raftsched.state.queries.search import contents
+from raftsched.state.queries.search.excerpts import Excerpts
 from raftsched.state.queries.search.progress import Found, Progress, take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
@@ -54,7 +56,8 @@ _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "ca
 # The cluster level that a filter field needs. A leader of an earlier release would ignore it, and match other items.
 _LEVEL_OF_FILTER = {
     **dict.fromkeys(("recurring", "search_steps"), levels.BULK_STEP_FILTERS),
-    **dict.fromkeys(contents.FIELDS, levels.BULK_CONTENT_FILTERS),
+    **dict.fromkeys(contents.TEXT_FIELDS, levels.BULK_CONTENT_FILTERS),
+    "arguments": levels.BULK_ARGUMENT_FILTER,
 }
 _LEASED = "an execution of the job was leased to a worker"
 # The message for an item that an action could not change, by kind of action. The state machine stores only an error's
@@ -148,11 +151,14 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         if action.HasField("due_jobs") and not place:
             response.due_jobs.CopyFrom(action.due_jobs)
         on_thread = bulk_search.reads_payloads(action)
-        for _ in range(PREVIEW_SLICES * SLICE_COST // bulk_search.THREAD_COST if on_thread else PREVIEW_SLICES):
-            if on_thread:
-                page = await on_search_thread(partial(self._preview_slice, action, position, bulk_search.THREAD_COST))
-            else:
-                page = self._preview_slice(action, position, SLICE_COST)
+        slice_cost, cost_left = bulk_search.THREAD_COST if on_thread else SLICE_COST, PREVIEW_SLICES * SLICE_COST
+        matches = Counter[bytes]()
+        while cost_left > 0:
+            search = partial(self._preview_slice, action, position, slice_cost)
+            page = await on_search_thread(search) if on_thread else search()
+            # A single large payload can cost more than a slice.
+            cost_left -= max(slice_cost, page.examined) if on_thread else slice_cost
+            matches.update(excerpt for _, excerpt in page.items if excerpt)
             response.count += len(page.items)
             examples = [item for item, _ in page.items[: EXAMPLES - len(response.example_ids)]]
             response.example_ids.extend(filter(None, examples))
@@ -162,6 +168,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             await asyncio.sleep(0)
         else:
             response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+        for text in nsmallest(EXAMPLES, map(bytes.decode, matches), key=lambda text: (len(text), text)):
+            response.matches.add(text=text, count=matches[text.encode()])
         self._previews.note(fingerprint, response, is_first=not place)
         return response
 
@@ -291,13 +299,23 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
 
     Each part is scanned newest first. A position up to `newest_id` is an item's id in the first part. In the second
     part, it is `newest_id` plus the due job's id. A due job has no execution yet, so its match has the id 0.
+
+    In place of its row, each match has its excerpt.
     """
-    newest_job = position - action.newest_id
+    newest_job, excerpts = position - action.newest_id, Excerpts(view, getattr(action, _filter_field(action)))
+    excerpt_of = excerpts.of_execution if action.kind in ON_EXECUTIONS else excerpts.of_job
     if newest_job <= 0:
-        yield from (progress for progress in bulk_search.newest_first(view, action, position) if progress.position)
+        for at, cost, found in bulk_search.newest_first(view, action, position):
+            if found:
+                yield Progress(at, cost + excerpts.cost, (found[0], excerpt_of(*found).encode()))
+            elif at:
+                yield Progress(at, cost)
         newest_job = action.due_jobs.last_job_id
     for job, cost, found in bulk_due_jobs.newest_first(view, action, newest_job):
-        yield Progress(action.newest_id + job, cost, (0, b"") if found else None)
+        if found:
+            yield Progress(action.newest_id + job, cost + excerpts.cost, (0, excerpts.of_job(*found).encode()))
+        else:
+            yield Progress(action.newest_id + job, cost)
 
 
 def _message(view: View, number: int) -> bulk_pb2.BulkAction:

@@ -6,11 +6,11 @@ typo.
 
 import copy
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from raftsched.api.jobs.names import id_of
 from raftsched.inputs import validate
-from raftsched.model import levels, limits
+from raftsched.model import levels, limits, payload_arguments
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
@@ -23,6 +23,8 @@ from raftsched.v1.job_pb2 import JobFilter, JobState
 
 ERROR_PART_MAX_LENGTH = 1_000
 PHRASE_MAX_LENGTH = 200
+_MAX_ARGUMENTS = 10
+_ARGUMENT_VALUE_MAX_LENGTH = 1_000
 _MAX_STATES = 100
 _GROUP_ID = re.compile(rf"[0-9a-f]{{{GROUP_ID_LENGTH}}}")
 
@@ -92,11 +94,31 @@ def _check_shared(wanted: JobFilter | ExecutionFilter) -> None:
     for field in ("text", "payload_contains"):
         if len(getattr(wanted, field)) > PHRASE_MAX_LENGTH:
             raise InvalidField(f"at most {PHRASE_MAX_LENGTH} characters are allowed", field=f"filter.{field}")
+    _check_arguments(wanted.arguments)
     validate.check_text(wanted.key, limits.JOB_KEY_MAX_LENGTH, "filter.key")
     if len(wanted.labels) > limits.LABELS_MAX_COUNT:
         raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")
     for key, value in wanted.labels.items():
         validate.check_label(key, value, "filter.labels")
+
+
+def _check_arguments(arguments: Mapping[str, str]) -> None:
+    # The node logs an error's field, so that must not quote the request.
+    field = "filter.arguments"
+    if len(arguments) > _MAX_ARGUMENTS:
+        raise InvalidField(f"at most {_MAX_ARGUMENTS} arguments are allowed", field=field)
+    for name, text in arguments.items():
+        if not 0 < len(name) <= PHRASE_MAX_LENGTH:
+            raise InvalidField(f"a name needs 1 to {PHRASE_MAX_LENGTH} characters, as in order_id=4711", field=field)
+        if not text:
+            raise InvalidField(f'{name!r} has no value; give one, or "" in quotes for an empty string', field=field)
+        if len(text) > _ARGUMENT_VALUE_MAX_LENGTH:
+            raise InvalidField(f"a value may have at most {_ARGUMENT_VALUE_MAX_LENGTH:,} characters", field=field)
+        try:
+            payload_arguments.Value(text)
+        except ValueError:
+            message = f'the value of {name!r} begins with a quote, so it must be a JSON string, such as "4711"'
+            raise InvalidField(message, field=field) from None
 
 
 def _check_states(states: Sequence[int], field: str) -> None:

@@ -18,14 +18,15 @@ from raftsched.cli.parsing.input_warnings import print_warnings
 from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.cli.printing.output import print_json
+from raftsched.cli.printing.output import cell, print_json
 from raftsched.cli.search.filter_options import (
+    ARGUMENT_ADVICE,
     Command,
     dead_letter_filter_options,
     execution_filter_options,
     job_filter_options,
 )
-from raftsched.client import BulkKind, SyncClient
+from raftsched.client import BulkKind, BulkPreview, SyncClient
 from raftsched.model.phrases import counted
 
 # Even without --wait, the command waits this long, since most actions finish by then.
@@ -33,6 +34,8 @@ SHORT_WAIT_S = 2.0
 
 # The options of a command that its bulk action takes too.
 _ACTION_SETTINGS = ("note", "keep_progress", "afresh")
+_REVERSIBLE = (BulkKind.PAUSE_JOBS, BulkKind.RESUME_JOBS)
+_EXACT_ADVICE = "--arg NAME=VALUE matches one value exactly."
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
 _NAMED_BY = {
     "job": "either the job's id or its name",
@@ -48,7 +51,7 @@ _LIKE = click.option(
 )
 _OPTIONS = (
     click.option("--all", "takes_all", is_flag=True, help="Act on everything in the namespace, without a filter."),
-    click.option("--dry-run", is_flag=True, help="Only count the matches."),
+    click.option("--dry-run", is_flag=True, help="Only count the matches, and show examples."),
     click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation before acting on the matches."),
     request_id_option,
     click.option("--wait", is_flag=True, help="Wait until the action has finished, and show its progress."),
@@ -139,16 +142,24 @@ def _run_bulk_action(
     verb, _, noun = WORDS[kind]
     preview = client.preview_bulk_action(kind, all=mode.takes_all, **where)
     change = f"{verb} {counted(preview.count, noun)}"
+    # The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
+    is_ambiguous = len(preview.matches) > 1 and bool(where.keys() & {"text", "payload_contains"})
+    examples = _examples(preview, noun) + f"{_EXACT_ADVICE}\n" * is_ambiguous
     if mode.dry_run and connection.as_json:
         print_json(preview)
     elif not preview.count and (mode.dry_run or not (connection.as_json or mode.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
+        if "arguments" in where:
+            click.echo(ARGUMENT_ADVICE, err=True)
     elif mode.dry_run:
         more = ["…"] if preview.count > len(preview.example_ids) else []
         click.echo(f"would {change}: {', '.join([*map(str, preview.example_ids), *more])}")
+        click.echo(examples, err=True, nl=False)
     else:
+        if not connection.as_json and (is_ambiguous or not mode.yes):
+            click.echo(examples, err=True, nl=False)
         if preview.count and not mode.yes:
-            _confirm(connection, change)
+            _confirm(connection, change, preview, needs_count=is_ambiguous and kind not in _REVERSIBLE)
         action = client.create_bulk_action(
             kind, all=mode.takes_all, preview=preview, request_id=mode.request_id, **settings, **where
         )
@@ -158,13 +169,31 @@ def _run_bulk_action(
             report(connection, client.wait_bulk_action(action.id, timeout_s=SHORT_WAIT_S))
 
 
-def _confirm(connection: Connection, change: str) -> None:
+def _examples(preview: BulkPreview, noun: str) -> str:
+    """Returns a line for each of the different matches."""
+    if not preview.matches:
+        return ""
+    lines = [f"{cell(match.text).plain}  ({counted(match.count, noun)})" for match in preview.matches]
+    if others := preview.count - sum(match.count for match in preview.matches):
+        lines.append(f"and others  ({counted(others, noun)})")
+    return "The filter matches:\n" + "".join(f"  {line}\n" for line in lines)
+
+
+def _confirm(connection: Connection, change: str, preview: BulkPreview, *, needs_count: bool) -> None:
+    """With `needs_count`, the user must type the number of items, which nobody does out of habit."""
+    if connection.as_json and preview.matches:
+        change += f", with matches such as {', '.join(match.text for match in preview.matches)}"
     unconfirmed = Failure(f"this would {change}", exit_code=USAGE, advice="Add --yes to go ahead.")
     if connection.as_json:
         raise unconfirmed
     try:
         print_warnings()
-        is_confirmed = click.confirm(f"{change.capitalize()}?", err=True)
+        if needs_count:
+            question = f"{change.capitalize()}? The matches differ, so type {preview.count} to take them all"
+            answer = click.prompt(question, default="", show_default=False, err=True)
+            is_confirmed = answer.strip().replace(",", "") == str(preview.count)
+        else:
+            is_confirmed = click.confirm(f"{change.capitalize()}?", err=True)
     except click.Abort:
         click.echo(err=True)
         raise unconfirmed from None

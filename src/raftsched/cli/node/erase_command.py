@@ -11,6 +11,11 @@ from raftsched.cli.printing.exit_codes import Failure, exit_on_failure
 from raftsched.cli.printing.output import local_time, print_json
 from raftsched.model.errors import NodeNotReady, StoreCorrupt
 
+_KEPT_SEARCH_TEXTS = (
+    "warning: the state may still have a text that a bulk action has searched for; erase again once all bulk actions "
+    "have ended, and the cluster has run level 6 for 10 minutes"
+)
+
 
 @click.command("erase")
 @data_option
@@ -44,6 +49,8 @@ def erase(data_dir: Path, as_json: bool) -> None:
             advice = "start the node, wait until it is SERVING, and repeat"
             raise Failure(error.message, reason=error.reason, advice=advice) from error
     time = datetime.fromtimestamp(erased.now_ms / 1000, UTC)
+    if erased.keeps_search_texts:
+        click.echo(_KEPT_SEARCH_TEXTS, err=True)
     if as_json:
         print_json({"index": erased.index, "time": time, "removed": erased.removed})
         return

@@ -32,6 +32,9 @@ Command = Callable[..., None]
 # Maps the name of an SDK filter argument to its flag and to the settings of its click option.
 Options = dict[str, tuple[str, dict[str, Any]]]
 
+ARGUMENT_ADVICE = (
+    "--arg needs the whole path, such as order.id, or a position, such as 0; --text finds a value anywhere"
+)
 # Users who filter for running or failed executions usually mean these states too.
 _IMPLIED_STATES = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
@@ -63,9 +66,16 @@ def _switch(flag: str, text: str) -> tuple[str, dict[str, Any]]:
 
 _SHARED: Options = {
     "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
+    "arguments": _option(
+        "--arg",
+        "NAME=VALUE",
+        "Match an argument's exact value: order_id=4711, order.id=4711, or 0=4711 by position. Repeatable.",
+        type=PAIR,
+        multiple=True,
+    ),
     "text": _option("--text", None, "Match a part of the job's name, step, handler, key or payload, in any case."),
     "payload_contains": _option(
-        "--payload-contains", None, "Match a part of the payload, such as order_id=4711, which also finds 47110."
+        "--payload-contains", None, "Match a part of the payload. Unlike --arg, order_id=4711 also finds 47110."
     ),
     "key": _option("--key", "KEY", "Match this job key."),
     "name_contains": _option("--search", None, "Match a part of the job's name only, in upper or lower case."),
@@ -137,7 +147,7 @@ def as_options(where: Mapping[str, Any]) -> list[str]:
         if value is True:
             words.append(flag)
             continue
-        for text in map("=".join, value.items()) if name == "labels" else [str(to_json_value(value))]:
+        for text in map("=".join, value.items()) if isinstance(value, dict) else [str(to_json_value(value))]:
             words += (flag, text)
     return words
 
@@ -161,6 +171,10 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
     match name:
         case "labels":
             return required_labels(value)
+        case "arguments":
+            if len(dict(value)) < len(set(value)):
+                raise click.BadParameter("takes one value for each name", param_hint="--arg")
+            return dict(value)
         case "since" | "until":
             return past_time(value, zone, f"--{name}")
         case "state" if isinstance(value, str):

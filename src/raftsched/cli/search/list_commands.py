@@ -14,7 +14,12 @@ from raftsched.cli.printing.responses import Show
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import schedule_summary
-from raftsched.cli.search.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
+from raftsched.cli.search.filter_options import (
+    ARGUMENT_ADVICE,
+    dead_letter_filter_options,
+    execution_filter_options,
+    job_list_options,
+)
 from raftsched.cli.search.searching import print_matches
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
 from raftsched.client.messages.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
@@ -43,7 +48,7 @@ _limit_option = click.option(
 @click.option(
     "--sort",
     type=enum_choice(JobOrder),
-    help="Order of the jobs.  [default: oldest; newest with --text, --payload-contains or --key]",
+    help="Order of the jobs.  [default: oldest; newest with --arg, --text, --payload-contains or --key]",
 )
 @_limit_option
 @connects_and_watches
@@ -55,8 +60,8 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str | None, limit:
 
     \b
     Examples:
+      raftsched job list --arg order_id=4711
       raftsched job list --text invoice
-      raftsched job list --payload-contains order_id=4711
       raftsched job list --recurring
       raftsched job list --last failed --sort newest
       raftsched job list --label team=billing --sort next_run --limit 1000 --json
@@ -89,7 +94,7 @@ def list_executions(connection: Connection, where: ExecutionFilter, limit: int) 
 @click.option(
     "--newest",
     is_flag=True,
-    help="List the newest first. --text, --payload-contains, --key and all namespaces imply it.",
+    help="List the newest first. --arg, --text, --payload-contains, --key and all namespaces imply it.",
 )
 @_limit_option
 @connects_and_watches
@@ -122,6 +127,8 @@ def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFi
         print_table(columns, [[one[column] for column in columns] for one in rows], empty=empty)
         if not rows and "name_contains" in where:
             click.echo("--search matches only names; --text also matches handlers, keys and payloads", err=True)
+        if not rows and "arguments" in where:
+            click.echo(ARGUMENT_ADVICE, err=True)
 
     return show
 

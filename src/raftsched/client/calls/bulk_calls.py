@@ -1,10 +1,11 @@
 """Client methods for bulk actions, which apply one action to everything that matches a filter."""
 
 import math
+from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any
 
-from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkState, bulk_action_value
+from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkState, bulk_action_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, require
@@ -28,16 +29,22 @@ class BulkCalls(ClientPart):
     async def preview_bulk_action(self, /, kind: BulkKind, *, all: bool = False, **where: Any) -> BulkPreview:
         """Counts the items that `create_bulk_action` would affect now, with the same arguments. Changes nothing."""
         request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
-        count, due_jobs = 0, ""
+        count, due_jobs, counts = 0, "", Counter[str]()
         examples: tuple[int, ...] = ()
         while True:
             request.read.CopyFrom(self._read(not request.page_token))
             page = await self._call(lambda stubs: stubs.bulk.PreviewBulkAction, request)
             count, examples = count + page.count, (*examples, *page.example_ids)[:_EXAMPLES]
             due_jobs = due_jobs or page.due_jobs.SerializeToString().hex()
+            counts.update({match.text: match.count for match in page.matches})
             if not page.next_page_token:
-                return BulkPreview(count=count, newest_id=page.newest_id, example_ids=examples, due_jobs=due_jobs)
+                break
             request.page_token = page.next_page_token
+        shortest = sorted(counts, key=lambda text: (len(text), text))[:_EXAMPLES]
+        matches = tuple(BulkMatch(text=text, count=counts[text]) for text in shortest)
+        return BulkPreview(
+            count=count, newest_id=page.newest_id, example_ids=examples, due_jobs=due_jobs, matches=matches
+        )
 
     async def create_bulk_action(
         self,
@@ -75,7 +82,7 @@ class BulkCalls(ClientPart):
             if preview.due_jobs:
                 action.due_jobs.ParseFromString(bytes.fromhex(preview.due_jobs))
         request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=convert.request_id(request_id))
-        reads_payloads = where.get("text") or where.get("payload_contains")
+        reads_payloads = where.get("arguments") or where.get("text") or where.get("payload_contains")
         work_s = _PAYLOAD_SEARCH_S if reads_payloads and action.kind in _STARTING_KINDS else 0.0
         response = await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request, work_s)
         return bulk_action_value(response.action)

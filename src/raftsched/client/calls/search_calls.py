@@ -13,6 +13,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, member_name
 from raftsched.client.messages.filters import (
+    Arguments,
     ExecutionFilter,
     FailureConditions,
     JobFilter,
@@ -61,6 +62,7 @@ class SearchCalls(ClientPart):
         key: str = "",
         oldest_first: bool = False,
         payload_previews: bool = False,
+        arguments: Arguments | None = None,
     ) -> AsyncIterator[Job]:
         """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -68,7 +70,8 @@ class SearchCalls(ClientPart):
             recent_runs: The number of recent runs to return with each job, up to 20.
             on_progress: Called after each page with the fraction of the search that is done. It must not call the
                 client.
-            oldest_first: With `text`, `payload_contains` or `key`, the order OLDEST becomes NEWEST, unless this is set.
+            oldest_first: With `arguments`, `text`, `payload_contains` or `key`, the order OLDEST becomes NEWEST, unless
+                this is set.
             payload_previews: Sets each job's `payload_preview`.
         """
         where = JobFilter(
@@ -85,6 +88,7 @@ class SearchCalls(ClientPart):
             text=text,
             payload_contains=payload_contains,
             key=key,
+            arguments=arguments,
         )
         request = build(
             job_pb2.ListJobsRequest,
@@ -93,7 +97,7 @@ class SearchCalls(ClientPart):
             recent_runs=recent_runs,
             payload_previews=payload_previews,
         )
-        if order != JobOrder.OLDEST or (oldest_first and (text or payload_contains or key)):
+        if order != JobOrder.OLDEST or (oldest_first and (arguments or text or payload_contains or key)):
             assign(request, "order", f"JOB_ORDER_{member_name(JobOrder, order, 'order')}")
         seen: set[int] = set()
 
@@ -143,8 +147,8 @@ class SearchCalls(ClientPart):
         """Lists the dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
 
         With the namespace "*" (all namespaces), the order is always newest execution first, whatever `newest_first`
-        says. `text`, `payload_contains` and `key` imply `newest_first`. `payload_previews` sets each execution's
-        `payload_preview`.
+        says. `arguments`, `text`, `payload_contains` and `key` imply `newest_first`. `payload_previews` sets each
+        execution's `payload_preview`.
         """
         wanted = execution_filter({"namespace": namespace or self.namespace, **where})
         if not wanted.namespace:

@@ -2,7 +2,10 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
 from typing import Any, TypedDict, TypeVar
+from uuid import UUID
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import as_duration, assign, extend, is_duration, member_name, set_labels, set_time
@@ -13,9 +16,14 @@ F = TypeVar("F", job_pb2.JobFilter, execution_pb2.ExecutionFilter)
 
 ALL_NAMESPACES = "*"
 States = ExecutionState | Iterable[ExecutionState]
+Arguments = Mapping[str, str | int | float | Decimal | UUID | Enum]
 
 
 class _SharedFilter(TypedDict, total=False):
+    # The payload must have all of these arguments, with exactly these values: `{"order_id": 4711}`. A name may be a
+    # path, such as "order.id", or a position, such as "0". Both 4711 and "4711" match the number and the string. A
+    # text in double quotes, such as `json.dumps` returns, matches only a string.
+    arguments: Arguments | None
     handler: str
     queue: str
     # The job must have all of these labels.
@@ -88,6 +96,8 @@ def job_filter(where: JobFilter, namespace: str = "default") -> job_pb2.JobFilte
             extend(message, "last_outcomes", _states(value, "RUN_OUTCOME_", name))
         elif name == "labels":
             set_labels(message, value)
+        elif name == "arguments":
+            _set_arguments(message, value)
         else:
             assign(message, name, value)
     return message
@@ -113,6 +123,8 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
             set_time(getattr(message, name), time, name)
         elif name == "labels":
             set_labels(message, value)
+        elif name == "arguments":
+            _set_arguments(message, value)
         else:
             assign(message, name, value)
     return message
@@ -146,6 +158,21 @@ def _given(where: Mapping[str, Any], known: frozenset[str], namespace: str) -> d
     namespace = where.get("namespace") or namespace
     given = {name: value for name, value in where.items() if value is not None}
     return given | {"namespace": "" if namespace == ALL_NAMESPACES else namespace}
+
+
+def _set_arguments(message: F, arguments: object) -> None:
+    if not isinstance(arguments, Mapping) or not all(isinstance(name, str) for name in arguments):
+        raise InvalidField('must map names to values, as in {"order_id": 4711} or {"0": 4711}', field="arguments")
+    for name, given in arguments.items():
+        value = given.value if isinstance(given, Enum) else given
+        # None is refused because it usually comes from a lookup that has failed.
+        if not isinstance(value, str | int | float | Decimal | UUID):
+            advice = 'give a number, or a text as the payload has it, such as "null"; a name may be a path: "order.id"'
+            raise InvalidField(f"cannot be a {type(value).__name__}; {advice}", field=f"arguments[{name}]")
+        try:
+            message.arguments[name] = str(value).lower() if isinstance(value, bool) else str(value)
+        except ValueError as error:
+            raise InvalidField("must be valid Unicode text of a usual length", field="arguments") from error
 
 
 def _states(value: Any, prefix: str, field: str) -> list[str]:

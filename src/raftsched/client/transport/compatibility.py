@@ -114,6 +114,8 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.ExecutionFilter.text": NewField("0.5.0"),
     "raftsched.v1.ExecutionFilter.payload_contains": NewField("0.5.0"),
     "raftsched.v1.ExecutionFilter.key": NewField("0.5.0"),
+    "raftsched.v1.JobFilter.arguments": NewField("0.6.0"),
+    "raftsched.v1.ExecutionFilter.arguments": NewField("0.6.0"),
     "raftsched.v1.Job.payload_preview": NewField("0.5.0", is_droppable=True),
     "raftsched.v1.ListJobsRequest.payload_previews": NewField("0.5.0", is_droppable=True),
     "raftsched.v1.ListExecutionsRequest.payload_previews": NewField("0.5.0", is_droppable=True),

@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { action } from "../ui/action.js";
+import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 import { code, facts, notice } from "../ui/layout.js";
@@ -20,6 +21,7 @@ export const AFRESH =
   "The journal starts empty, so steps and children that have succeeded run again. Unfinished children are cancelled.";
 // Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
 const PAYLOAD_SEARCH_MS = 600_000;
+const SHOWN_MATCHES = 10;
 const STARTS = {
   "": "The beginning, keeping the journal",
   progress: "The last progress",
@@ -71,7 +73,8 @@ export function bulkAction(label, kind, selection, about) {
 async function openBulkDialog(kind, selection, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
-  const form = { note: "", start: "" };
+  const form = { note: "", start: "", count: "" };
+  const wanted = selection.jobs ?? selection.executions;
   const settings = () => ({
     note: form.note,
     keep_progress: form.start === "progress",
@@ -79,6 +82,11 @@ async function openBulkDialog(kind, selection, about) {
   });
   /** @type {import("../api/readings.js").Reading<Counted>} */
   const counted = { pending: true, readMs: 0 };
+  /** @type {Map<string, number>} */
+  const matches = new Map();
+  const total = () => counted.data?.expected ?? 0;
+  // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
+  const needsCount = () => !!wanted?.text && matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
   const body = () => [
     about && code(about),
     described(selection),
@@ -89,29 +97,38 @@ async function openBulkDialog(kind, selection, about) {
         ? notice("bad", sentence(counted.problem.message))
         : notice(
             final ? "warn" : "busy",
-            `${counted.pending ? "Counting…" : "Found"} ${plural(counted.data?.expected ?? 0, noun)}`,
+            `${counted.pending ? "Counting…" : "Found"} ${plural(total(), noun)}`,
             effect,
           ),
     ),
+    matches.size > 0 && examples(matches, total(), noun),
+    !counted.pending &&
+      needsCount() &&
+      field(`The matches differ, so type ${total()} to take them all`, form, "count", {
+        inputmode: "numeric",
+        hint: "To take only one value, use the field “Exactly” above the list.",
+      }),
     kind === "PAUSE_JOBS" && noteField(form),
     kind === "REPLAY_DEAD_LETTERS" &&
       field("Start from", form, "start", { choices: STARTS, hint: form.start === "afresh" ? AFRESH : undefined }),
   ];
   const startsJobs = kind === "REPLAY_DEAD_LETTERS" || kind === "RESUME_JOBS";
-  const workMs = startsJobs && (selection.jobs ?? selection.executions)?.text ? PAYLOAD_SEARCH_MS : 0;
+  const workMs = startsJobs && (wanted?.text || wanted?.arguments) ? PAYLOAD_SEARCH_MS : 0;
   const signal = openDialog({
     title: `${verb} ${noun}s`,
     verb: `${verb} them`,
     final,
     body,
-    ready: () => !counted.pending && !!counted.data?.expected,
+    ready: () => !counted.pending && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs),
   });
   try {
     for (let cursor = ""; counted.pending; redraw()) {
       const page = await call("POST /api/bulk-actions:preview", { ...request, cursor }, { signal });
       const due_jobs = counted.data?.due_jobs ?? page.due_jobs;
-      counted.data = { expected: (counted.data?.expected ?? 0) + page.count, newest_id: page.newest_id, due_jobs };
+      counted.data = { expected: total() + page.count, newest_id: page.newest_id, due_jobs };
+      // A node before 0.6.0 sends no matches.
+      for (const { text, count } of page.matches ?? []) matches.set(text, (matches.get(text) ?? 0) + count);
       cursor = page.next_cursor ?? "";
       counted.pending = !!cursor;
     }
@@ -119,6 +136,26 @@ async function openBulkDialog(kind, selection, about) {
     counted.problem = asProblem(error);
     redraw();
   }
+}
+
+/**
+ * Lists the different matches that come first in the order of the preview's pages. Only their counts are complete.
+ * @param {Map<string, number>} matches @param {number} total @param {string} noun
+ */
+function examples(matches, total, noun) {
+  const shown = [...matches]
+    .sort(([a], [b]) => [...a].length - [...b].length || (a < b ? -1 : 1))
+    .slice(0, SHOWN_MATCHES);
+  const others = shown.reduce((rest, [, count]) => rest - count, total);
+  /** @param {import("../lib/dom.js").Child} text @param {number} count */
+  const line = (text, count) =>
+    h("div.row.spread", { role: "listitem" }, text, h("span.detail", {}, plural(count, noun)));
+  return h(
+    "div",
+    { role: "list", "aria-label": "Matches" },
+    shown.map(([text, count]) => line(h("bdi", {}, code(visible(text))), count)),
+    others > 0 && line("and others", others),
+  );
 }
 
 /**

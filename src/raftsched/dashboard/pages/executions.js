@@ -7,7 +7,15 @@ import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { executionTable } from "../panels/execution-table.js";
 import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
-import { isLevelKnown, jobSearch, previews, searchedText, searchFields, searchOptions } from "../ui/job-search.js";
+import {
+  asQuery,
+  isLevelKnown,
+  isSearching,
+  jobSearch,
+  previews,
+  searchFields,
+  searchOptions,
+} from "../ui/job-search.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -33,13 +41,13 @@ export function executionsPage() {
     queue,
     parent_job_id: parent,
     failure_group: cause,
-    since: since(!!searchedText()),
+    since: since(isSearching()),
     statuses: kind ? STATUSES[kind] : undefined,
     unresolved: kind === "unresolved",
   };
   const reading = read(
     "GET /api/executions",
-    { ...executions, limit: PAGE_SIZE, cursor, ...previews() },
+    { ...asQuery(executions), limit: PAGE_SIZE, cursor, ...previews() },
     { typed: true, waits: !isLevelKnown(), ...searchOptions() },
   );
   const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");

@@ -10,7 +10,9 @@ import { bulkProgress } from "../panels/bulk-actions.js";
 import { chip, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import {
   argumentsLine,
+  asQuery,
   isLevelKnown,
+  isSearching,
   jobSearch,
   previews,
   searchedText,
@@ -34,11 +36,11 @@ export function failuresPage() {
     namespace,
     handler,
     failure_group: cause,
-    since: since(!!searchedText(JOB)),
+    since: since(isSearching(JOB)),
   };
   const reading = read(
     "GET /api/failure-groups",
-    { ...executions, ...previews() },
+    { ...asQuery(executions), ...previews() },
     { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) },
   );
   const groups = mergedGroups(reading.data?.items ?? []);

@@ -14,10 +14,11 @@ import { parentLink } from "../panels/children.js";
 import { chip, chosen, exactFilter, filter, filters } from "../ui/filters.js";
 import {
   argumentsLine,
+  asQuery,
   isLevelKnown,
+  isSearching,
   jobSearch,
   previews,
-  searchedText,
   searchFields,
   searchOptions,
 } from "../ui/job-search.js";
@@ -69,12 +70,12 @@ export function jobsPage() {
     status: chosen("status", STATUSES),
     last_outcomes: outcome && [outcome],
   };
-  const orders = searchedText() ? SEARCH_ORDERS : ORDERS;
-  const order = searchedText() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);
+  const orders = isSearching() ? SEARCH_ORDERS : ORDERS;
+  const order = isSearching() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);
   const page = { order, recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor, ...previews() };
   const reading = read(
     "GET /api/jobs",
-    { ...where, ...page, labels: label ? [label] : [] },
+    { ...asQuery(where), ...page, labels: label ? [label] : [] },
     { typed: true, everyMs: 3000, waits: !isLevelKnown(), ...searchOptions() },
   );
   const [key, ...value] = label?.split("=") ?? [];

@@ -5,13 +5,14 @@ import { status } from "../api/cluster.js";
 import { h } from "../lib/dom.js";
 import { route } from "../lib/route.js";
 import { visible } from "./data.js";
-import { filter } from "./filters.js";
+import { exactFilter, filter } from "./filters.js";
 
 // The cluster levels from which bulk actions can match workflow steps, and handlers, keys and payloads. Below such a
 // level, lists do not match these either, so that a list shows exactly the items that its bulk actions affect. Nor do
 // they ask for previews, because the request may reach a node of an earlier release, which refuses unknown parameters.
 const STEPS_LEVEL = 3;
 const CONTENTS_LEVEL = 5;
+const ARGUMENT_LEVEL = 6;
 const TEXT_MAX_LENGTH = 200;
 
 const level = () => status().data?.level ?? 0;
@@ -19,29 +20,51 @@ const level = () => status().data?.level ?? 0;
 /** Whether the functions of this file know the cluster's level. Until then, a list must not be requested. */
 export const isLevelKnown = () => !status().pending;
 
-/** @param {string} [name] the query parameter */
+/**
+ * Returns the inputs for an argument's exact value, and for a part of any text.
+ * @param {string} [name] the query parameter of the text
+ */
 export function jobSearch(name = "q") {
   const placeholder = level() >= CONTENTS_LEVEL ? "Task, name, argument or key" : "Job name or step";
-  return filter(`Search: ${placeholder}`, name, {
+  const part = filter(`Search: ${placeholder}`, name, {
     type: "search",
     placeholder,
     maxlength: TEXT_MAX_LENGTH,
     "aria-keyshortcuts": "/",
   });
+  const hasExact = level() >= ARGUMENT_LEVEL || !!route().query.argument;
+  return [hasExact && exactFilter("argument", "Exactly: order_id=4711"), part];
 }
 
-/** Returns what the user has typed into `jobSearch`. */
+/** Returns the part of a text that the user has typed into `jobSearch`. */
 export const searchedText = (name = "q") => route().query[name]?.trim();
 
-/** Returns the filter fields for `jobSearch`. */
+export const isSearching = (name = "q") => !!(searchedText(name) || route().query.argument);
+
+/** Returns the filter fields for `jobSearch`. An argument is sent at any level: without it, more items would match. */
 export function searchFields(name = "q") {
+  const { argument } = route().query;
+  const [path, ...value] = argument?.split("=") ?? [];
+  return { arguments: argument ? { [path.trim()]: value.join("=").trim() } : undefined, ...textFields(name) };
+}
+
+/**
+ * Converts a filter with `searchFields` to the query of a list.
+ * @template {{arguments?: Record<string, string>}} F @param {F} where
+ */
+export function asQuery({ arguments: wanted, ...others }) {
+  return { ...others, arguments: Object.entries(wanted ?? {}).map((pair) => pair.join("=")) };
+}
+
+/** @param {string} name */
+function textFields(name) {
   const text = searchedText(name);
   if (!text) return {};
   return level() >= CONTENTS_LEVEL ? { text } : { name_contains: text, search_steps: level() >= STEPS_LEVEL };
 }
 
 /** Returns the options of `read` for a list with `jobSearch`. A search goes on until it ends or the user stops it. */
-export const searchOptions = (name = "q") => (searchedText(name) ? { pages: Number.POSITIVE_INFINITY } : {});
+export const searchOptions = (name = "q") => (isSearching(name) ? { pages: Number.POSITIVE_INFINITY } : {});
 
 /** Returns the request field that makes a list include what `argumentsLine` shows. */
 export const previews = () => ({ payload_previews: level() >= CONTENTS_LEVEL });

@@ -4,7 +4,7 @@ import { words } from "../lib/format.js";
 import { visible } from "./data.js";
 
 /** @type {Record<string, string>} */
-const LABELS = { text: "Task, name, argument or key contains", key: "Job key" };
+const LABELS = { arguments: "Argument is exactly", text: "Task, name, argument or key contains", key: "Job key" };
 
 /**
  * Returns the conditions that are set, each as a label and a value.

@@ -25,7 +25,7 @@ from raftsched.state.commands.dead_letters import apply_discard_dead_letters, ap
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
-from raftsched.state.rules import audit
+from raftsched.state.rules import audit, search_texts
 from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.firing import fire_singly
@@ -324,6 +324,8 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:
     _suppress_workflow(context, stored, 0)
+    if context.level >= levels.HIDDEN_SEARCH_TEXTS:
+        search_texts.hide_in_action(stored)
     stored.status.state = state
     stored.status.end_time.FromMilliseconds(context.now_ms)
     _put(context, stored)

@@ -14,6 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
 from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
+from raftsched.state.rules import search_texts
 from raftsched.state.rules.children import journal
 from raftsched.state.rules.executions import indexing, namespace_lanes
 from raftsched.state.rules.job_keys import outdating
@@ -55,6 +56,7 @@ def is_migrating(context: ApplyContext) -> bool:
         stored_counts.is_migrating(context)
         or indexing.is_in_progress(context)
         or outdating.is_migrating(context)
+        or search_texts.is_migrating(context)
         or context.catalog.moves_lanes
         or bool(migrating(context.ready_queues()))
     )
@@ -64,6 +66,7 @@ def migrate_some(context: ApplyContext, limit: int, most_rows: int) -> None:
     """Advances each migration by up to `limit` items. Those that write a row for each item stop at `most_rows`."""
     for advance in (stored_counts.count_some, indexing.index_some, namespace_lanes.move_some, outdating.migrate_some):
         advance(context, min(limit, most_rows))
+    search_texts.migrate_some(context, min(limit, most_rows))
     _move_backlog(context, limit)
 
 
@@ -88,4 +91,5 @@ _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_3: (retirements.begin_level, pause_migration.begin_level),
     levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
     levels.LEVEL_5: (journal.begin_level, outdating.begin_level, compaction.begin_level),
+    levels.LEVEL_6: (search_texts.begin_level,),
 }

@@ -49,8 +49,16 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     A progress report's position is the newest job id that has yet to be scanned.
     """
     wanted, due = action.executions, action.due_jobs
-    due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
-    for field in ("namespace", "queue", "handler", "name_contains", "search_steps", "parent_job_id", *contents.FIELDS):
+    due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels, arguments=wanted.arguments)
+    for field in (
+        "namespace",
+        "queue",
+        "handler",
+        "name_contains",
+        "search_steps",
+        "parent_job_id",
+        *contents.TEXT_FIELDS,
+    ):
         setattr(alike, field, getattr(wanted, field))
     matcher = ExecutionMatcher(view, wanted)
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):

@@ -3,6 +3,7 @@
 Each part imports only the parts below it, which tests/unit/test_house.py checks against this list:
 
 * `audit`: the audit trail.
+* `search_texts`: removing the texts that callers have searched for.
 * `alerts`: raising and resolving alerts.
 * `requests`: idempotency keys and request ids.
 * `children`: spawning child jobs, and waiting for them or for signals.

@@ -17,6 +17,7 @@ from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, CreatedEach, JobsCreated, Result
+from raftsched.state.rules import search_texts
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.replacement import retirement
 from raftsched.store import arrays, id_columns, keys, rows
@@ -74,6 +75,8 @@ def apply_recorded(
         subjects.append(audit_rows.proposal_subject(command.request))
         if _first_link(context, subjects[-1]) is not None:
             return result
+    if context.level >= levels.HIDDEN_SEARCH_TEXTS:
+        search_texts.hide_in_record(record)
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
     _link(context, keys.pack_id(context.token), shared)

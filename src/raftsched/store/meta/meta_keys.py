@@ -24,6 +24,9 @@ META_UNVERIFIED_SINCE = b"unverified_since"
 META_LEADER_STARTED = b"leader_started"
 # The last key of `extras` that the migration in state/rules/job_keys/outdating.py has read.
 META_OUTDATING = b"outdating"
+# The last keys of `bulk_actions` and of `audit` that the migration in state/rules/search_texts.py has read.
+META_HIDING_IN_ACTIONS = b"hiding_in_actions"
+META_HIDING_IN_AUDIT = b"hiding_in_audit"
 META_SHARD_OWNERS = b"shard_owners"
 # Prefix, then a job's id: the job was cancelled with more executions than one command could scan. Its remaining
 # unfinished executions are not leased.

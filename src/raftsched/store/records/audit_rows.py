@@ -49,8 +49,13 @@ def head_of(row: bytes) -> Head:
     return Head(*_HEAD.unpack_from(row))
 
 
+def record_of(row: bytes) -> audit_pb2.AuditRecord:
+    """Returns the record as it is stored, without its id and time."""
+    return audit_pb2.AuditRecord.FromString(row[_HEAD.size :])
+
+
 def unpack(key: bytes, row: bytes) -> audit_pb2.AuditRecord:
-    record = audit_pb2.AuditRecord.FromString(row[_HEAD.size :])
+    record = record_of(row)
     record.id = keys.unpack_id(key)
     record.time.FromMilliseconds(head_of(row).time_ms)
     return record

@@ -74,6 +74,10 @@ async def test_a_job_is_found_by_what_its_sender_knows(
     monkeypatch.setattr(search_page, "PAGE_MAX_COST", page_cost)
     cases: list[tuple[Any, list[int], list[int]]] = [
         ({"text": "müller"}, [3, 1], [3, 1]),
+        ({"arguments": {"order_id": 4711, "to": "Müller"}}, [1], [1]),
+        ({"arguments": {"order_id": 4712, "to": "Müller"}}, [], []),
+        ({"arguments": {"order_id": 471}, "text": "ship"}, [], []),
+        ({"arguments": {"1": "Müller"}}, [3], [3]),
         ({"text": "SHIP"}, [2, 1], [2, 1]),
         ({"text": "week"}, [4], [4]),
         ({"text": "order-1"}, [2, 1], [2, 1]),
@@ -210,7 +214,7 @@ async def test_the_command_line_finds_jobs_and_shows_their_payloads(api: Api) ->
         return await asyncio.to_thread(CommandLine(api.address).text, *shlex.split(line))
 
     for noun in ("job", "execution", "dead-letter"):
-        for option in ("--text 4712", "--payload-contains order_id=4712", "--key order-12"):
+        for option in ("--arg order_id=4712", "--text 4712", "--payload-contains order_id=4712", "--key order-12"):
             _, row = (await run(f"{noun} list {option}")).splitlines()
             assert row.endswith('{"order_id":4712,"to":"\\x1b[2J "}')
     for sort, ids in (("", [3, 1]), ("--sort oldest", [1, 3])):
@@ -219,7 +223,7 @@ async def test_the_command_line_finds_jobs_and_shows_their_payloads(api: Api) ->
     assert (by_name.stdout, "--text" in by_name.stderr) == ("no job matches\n", True)
     assert "there is no matching job" in await run("job delete --search 4711 --dry-run")
     assert "would delete 1 job: 1" in await run("job delete --text 4711 --dry-run")
-    advice = (await run("failures --text 4711")).partition("  raftsched ")[2]
+    advice = (await run("failures --arg to=Müller --text 471")).partition("  raftsched ")[2]
     assert "would replay 1 dead letter: 1" in await run(f"{advice} --dry-run")
 
 

@@ -1,13 +1,15 @@
-"""Evaluates the filter fields by which a sender finds its job: `text`, `payload_contains` and `key`.
+"""Evaluates the filter fields by which a sender finds its job: `arguments`, `text`, `payload_contains` and `key`.
 
 A payload may have megabytes, and a search cannot stop within one. So a search for which `reads_payloads` is true must
 run neither on the core thread nor on the event loop. It gives way to those before each read of payloads.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
 from itertools import count, islice
 
 from raftsched.model import payload_text
+from raftsched.model.payload_arguments import Arguments
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View
@@ -18,11 +20,13 @@ from raftsched.v1 import execution_pb2, job_pb2
 
 Filter = job_pb2.JobFilter | execution_pb2.ExecutionFilter
 
-FIELDS = ("text", "payload_contains", "key")
+TEXT_FIELDS = ("text", "payload_contains", "key")
 # Payloads up to this size are read in batches. A larger one is read on its own, in parts.
 _SMALL_BYTES = 2_048
 _BATCH_JOBS = 64
 _PART_BYTES = 16_384
+# Parsing one JSON value counts like reading this much.
+_BYTES_PER_VALUE = 1_024
 
 
 def is_used(wanted: Filter) -> bool:
@@ -30,7 +34,7 @@ def is_used(wanted: Filter) -> bool:
 
 
 def reads_payloads(wanted: Filter) -> bool:
-    return bool(wanted.text or wanted.payload_contains)
+    return bool(wanted.text or wanted.payload_contains or wanted.arguments)
 
 
 def job_preview(view: View, job: int) -> str:
@@ -39,21 +43,34 @@ def job_preview(view: View, job: int) -> str:
 
 def execution_preview(view: View, execution: int, execution_row: bytes) -> str:
     """Returns the preview of the payload that the execution runs with."""
-    return _preview(view, *_place_of_payload(view, execution, execution_row))
+    return _preview(view, *place_of_payload(view, execution, execution_row))
 
 
 def _preview(view: View, table: Table, key: bytes) -> str:
     return payload_text.preview(view.get_part(table, key, 0, payload_text.PREVIEW_BYTES) or b"")
 
 
-def _place_of_payload(view: View, execution: int, execution_row: bytes) -> tuple[Table, bytes]:
+def place_of_payload(view: View, execution: int, execution_row: bytes) -> tuple[Table, bytes]:
     if execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
         return view.tables.execution_payloads, movable_payloads.key_of(view, keys.pack_id(execution))
     return view.tables.payloads, execution_row[rows.EXECUTION_JOB]
 
 
+def parts_of(view: View, table: Table, key: bytes) -> Iterator[bytes]:
+    for start in count(0, _PART_BYTES):
+        view.pace.give_way()
+        if not (part := view.get_part(table, key, start, start + _PART_BYTES)):
+            return
+        yield part
+
+
+def _on_parsed(view: View, values: int) -> None:
+    view.read_bytes += values * _BYTES_PER_VALUE
+    view.pace.give_way()
+
+
 class Contents:
-    """Evaluates the FIELDS of one filter. It caches its lookups, so it must not be used after the store has changed.
+    """Evaluates these fields of one filter. It caches its lookups, so it must not be used after the store changes.
 
     What it reads of payloads counts in `View.read_bytes`, and so towards the cost of the search.
     """
@@ -62,6 +79,9 @@ class Contents:
         self._view, self._key = view, wanted.key
         self._text = payload_text.phrase_of(wanted.text) if wanted.text else None
         self._part = payload_text.phrase_of(wanted.payload_contains) if wanted.payload_contains else None
+        self._arguments = Arguments(wanted.arguments, partial(_on_parsed, view)) if wanted.arguments else None
+        # Whether a payload has the arguments, by its table and key.
+        self._with_arguments: dict[tuple[Table, bytes], bool] = {}
         # Whether `text` is in the handler, by profile, and whether a phrase is in a payload, by its table and key.
         self._in_handler: dict[bytes, bool] = {}
         self._in_payload: dict[tuple[payload_text.Phrase, Table, bytes], bool] = {}
@@ -91,20 +111,25 @@ class Contents:
     def execution_matches(self, execution: int, execution_row: bytes) -> bool:
         packed_job, profile = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE]
         job_row = job_table.get_definition(self._view, packed_job)
-        place = _place_of_payload(self._view, execution, execution_row)
+        place = place_of_payload(self._view, execution, execution_row)
         return job_row is not None and self._matches(packed_job, job_row, profile, place)
 
     def _candidates(self, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
         """Returns the jobs that may match by anything but their handler."""
         jobs = self._with_key(job_rows)
+        if self._arguments:
+            jobs = self._with_payload(self._arguments.may_be_in, jobs)
         if self._part:
-            jobs = self._with_phrase(self._part, jobs)
+            jobs = self._with_payload(self._part.is_in_payload, jobs)
         if self._text:
-            jobs = self._with_phrase(self._text, jobs) | self._titled(self._text, {job: job_rows[job] for job in jobs})
+            titled = self._titled(self._text, {job: job_rows[job] for job in jobs})
+            jobs = self._with_payload(self._text.is_in_payload, jobs) | titled
         return set(jobs)
 
     def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, payload: tuple[Table, bytes]) -> bool:
         if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, *payload)):
+            return False
+        if self._arguments and not self._has_arguments(self._arguments, *payload):
             return False
         return (
             self._text is None
@@ -118,9 +143,9 @@ class Contents:
             return jobs
         return [job for job, key in key_rows.texts_of(self._view, jobs) if key == self._key]
 
-    def _with_phrase(self, phrase: payload_text.Phrase, jobs: Iterable[bytes]) -> set[bytes]:
-        """Returns the jobs whose payload has the phrase, or is not small."""
-        cursor, is_in = large_values.of(self._view.cursor(self._view.tables.payloads)), phrase.is_in_payload
+    def _with_payload(self, is_in: Callable[[bytes], bool], jobs: Iterable[bytes]) -> set[bytes]:
+        """Returns the jobs whose payload passes `is_in`, or is not small."""
+        cursor = large_values.of(self._view.cursor(self._view.tables.payloads))
         matching, unread = set(), iter(jobs)
         while some := list(islice(unread, _BATCH_JOBS)):
             self._view.pace.give_way()
@@ -154,12 +179,10 @@ class Contents:
 
     def _is_in_payload(self, phrase: payload_text.Phrase, table: Table, key: bytes) -> bool:
         if (known := self._in_payload.get((phrase, table, key))) is None:
-            known = self._in_payload[phrase, table, key] = phrase.is_in_parts(self._parts(table, key))
+            known = self._in_payload[phrase, table, key] = phrase.is_in_parts(parts_of(self._view, table, key))
         return known
 
-    def _parts(self, table: Table, key: bytes) -> Iterator[bytes]:
-        for start in count(0, _PART_BYTES):
-            self._view.pace.give_way()
-            if not (part := self._view.get_part(table, key, start, start + _PART_BYTES)):
-                return
-            yield part
+    def _has_arguments(self, arguments: Arguments, table: Table, key: bytes) -> bool:
+        if (known := self._with_arguments.get((table, key))) is None:
+            known = self._with_arguments[table, key] = arguments.are_in(b"".join(parts_of(self._view, table, key)))
+        return known

@@ -23,7 +23,7 @@ from raftsched.v1 import execution_pb2, job_pb2
 LOOKUP_COST = 3
 DECODE_COST = 6
 FAILURE_COST = 15
-# The cost of evaluating contents.FIELDS for a single row, apart from the bytes of its payload.
+# The cost of evaluating `Contents` for a single row, apart from the bytes of its payload.
 _CONTENTS_COST = 20
 # Reading this much of large values costs 1.
 _BYTES_PER_COST = 1_024
