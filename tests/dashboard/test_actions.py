@@ -187,7 +187,9 @@ def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor
     expect(visitor.row("")).to_have_count(3)
     for verb, statuses in {"Pause": ["PAUSED"], "Resume": ["SCHEDULED"], "Cancel": ["CANCELLED"], "Delete": []}.items():
         visitor.press(verb)
-        visitor.sees("Found 3 ", within=visitor.dialog)
+        visitor.sees("Found 3 ", f"{name}-2", within=visitor.dialog)
+        if verb in ("Cancel", "Delete"):
+            visitor.dialog.get_by_label("type 3 to take them all").fill("3")
         visitor.confirm(f"{verb} them")
         visitor.sees(f"{verb} jobs: 3 of 3", within=visitor.card("Bulk actions").get_by_role("listitem").first)
         assert [job["status"] for job in shop.get(f"jobs?name_contains={name}")["items"]] == statuses * 3

@@ -47,6 +47,7 @@ def test_a_part_shows_its_different_matches_and_an_argument_is_exact(visitor: Vi
     expect(visitor.dialog.get_by_role("button", name="Delete them")).to_be_disabled()
     visitor.dialog.get_by_label("type 2 to take them all").fill("2")
     expect(visitor.dialog.get_by_role("button", name="Delete them")).to_be_enabled()
+    visitor.check_accessibility()
     visitor.dialog.get_by_role("button", name="Close").click()
     visitor.main.get_by_label("Argument", exact=True).fill(f"{name}=4711")
     visitor.page.keyboard.press("Enter")

@@ -10,8 +10,10 @@ from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-# `Arguments` reports its work after this many values, or after this many bytes of a plain search.
-VALUES_AT_ONCE = 256
+from raftsched.model import sliced_json
+
+# Comparing this many items of a list counts like parsing one slice.
+_ITEMS_AT_ONCE = 512
 _BYTES_AT_ONCE = 65_536
 _CLUE_LENGTH = 16
 
@@ -48,18 +50,15 @@ class Value:
 
 
 class Arguments:
-    """The conditions of one filter, for one thread.
+    """The conditions of one filter.
 
-    Parsing megabytes takes long. So `on_work` is called between short pieces of work, with the number of values that
-    were handled since its last call, and may pause.
+    Parsing megabytes takes long. So `on_work` is called between short pieces of work, with the number of characters
+    that were parsed since its last call, and may pause.
     """
 
     def __init__(self, wanted: Mapping[str, str], on_work: Callable[[int], None]) -> None:
         self._wanted = {name: Value(text) for name, text in wanted.items()}
-        self._on_work, self._values = on_work, 0
-        self._parse = json.JSONDecoder(
-            object_hook=self._object, parse_int=self._number, parse_float=self._number
-        ).decode
+        self._on_work = on_work
 
     def may_be_in(self, payload: bytes) -> bool:
         """Rules out most payloads without parsing them."""
@@ -73,7 +72,7 @@ class Arguments:
         if not self.may_be_in(payload):
             return False
         try:
-            call = _call_of(self._parse(payload.decode("utf-8-sig")))
+            call = _call_of(sliced_json.parse(payload.decode("utf-8-sig"), self._on_work))
         except (ValueError, RecursionError):
             return False
         return all(any(map(value.equals, self._named(call, name))) for name, value in self._wanted.items())
@@ -96,11 +95,12 @@ class Arguments:
                     yield from self._at(call[key], path)
 
     def _at(self, value: object, path: list[str]) -> Iterator[object]:
-        self._count()
         if not path:
             yield _without_type(value)
         elif path[0] == "*" and isinstance(value, list):
-            for item in value:
+            for number, item in enumerate(value, 1):
+                if not number % _ITEMS_AT_ONCE:
+                    self._on_work(sliced_json.SLICE_LENGTH)
                 yield from self._at(item, path[1:])
         elif isinstance(value, list):
             if _POSITION.fullmatch(path[0]) and int(path[0]) < len(value):
@@ -110,19 +110,6 @@ class Arguments:
             for length in range(1, len(path) + 1):
                 if (key := ".".join(path[:length])) in value:
                     yield from self._at(value[key], path[length:])
-
-    def _object(self, members: dict[str, Any]) -> dict[str, Any]:
-        self._count()
-        return members
-
-    def _number(self, text: str) -> bytes:
-        self._count()
-        return text.encode()
-
-    def _count(self) -> None:
-        self._values += 1
-        if not self._values % VALUES_AT_ONCE:
-            self._on_work(VALUES_AT_ONCE)
 
 
 def _call_of(document: object) -> dict[str, Any]:

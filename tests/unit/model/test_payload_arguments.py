@@ -9,7 +9,8 @@ import pytest
 from kombu.utils import json as kombu_json
 
 from raftsched.celery import messages
-from raftsched.model.payload_arguments import VALUES_AT_ONCE, Arguments
+from raftsched.model.payload_arguments import Arguments
+from raftsched.model.sliced_json import SLICE_LENGTH
 
 ID = UUID("12345678-1234-4678-9234-567812345678")
 DJANGO = {"id": "a", "args": [7], "kwargs": {"id": 8}, "backend": "default", "priority": 0, "enqueued_at": None}
@@ -61,7 +62,8 @@ def test_only_the_whole_value_of_the_named_argument_matches(payload: str, equal:
 
 
 def test_a_large_payload_is_parsed_in_short_pieces_and_only_if_it_may_match() -> None:
-    payload, work = json.dumps({"rest": [0, {}] * 5 * VALUES_AT_ONCE, "id": 4711}).encode(), list[int]()
+    payload, work = json.dumps({"rest": [0, {}] * 5_000, "id": 4711}).encode(), list[int]()
     assert not Arguments({"id": "4712"}, work.append).are_in(payload)
+    assert not work
     assert Arguments({"id": "4711"}, work.append).are_in(payload)
-    assert work == [VALUES_AT_ONCE] * 10
+    assert max(work) <= SLICE_LENGTH < len(payload) <= sum(work)

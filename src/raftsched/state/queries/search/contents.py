@@ -25,8 +25,8 @@ TEXT_FIELDS = ("text", "payload_contains", "key")
 _SMALL_BYTES = 2_048
 _BATCH_JOBS = 64
 _PART_BYTES = 16_384
-# Parsing one JSON value counts like reading this much.
-_BYTES_PER_VALUE = 1_024
+# Parsing one character of JSON counts like reading this much.
+_BYTES_PER_CHARACTER = 64
 
 
 def is_used(wanted: Filter) -> bool:
@@ -64,8 +64,8 @@ def parts_of(view: View, table: Table, key: bytes) -> Iterator[bytes]:
         yield part
 
 
-def _on_parsed(view: View, values: int) -> None:
-    view.read_bytes += values * _BYTES_PER_VALUE
+def _on_parsed(view: View, characters: int) -> None:
+    view.read_bytes += characters * _BYTES_PER_CHARACTER
     view.pace.give_way()
 
 
