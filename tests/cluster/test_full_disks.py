@@ -1,18 +1,18 @@
-"""Jobs fill the disks of all nodes. New jobs are refused, existing jobs still run, and deleting jobs frees space."""
+"""Jobs fill the disks of all nodes. New jobs are refused, existing jobs wait in time, and deleting jobs frees space."""
 
 import itertools
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 
 import grpc
 import pytest
 
+from raftsched.store.files.disk_space import allocate
 from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
 from tests.cluster.api import error_of
-from tests.cluster.disks import Disk, require_disks
+from tests.cluster.disks import FILLER, Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
@@ -21,8 +21,7 @@ from tests.waiting import DEADLINE_S, TIMEOUT_SCALE, until
 
 DISK_MEBIBYTES = 112
 QUEUE = "registered"
-# These batches fit on a disk. Later jobs are created one by one, because one second of creates must fit in the disk
-# reserve.
+# These batches fit on a disk. Later jobs are created one by one, until one is refused.
 BATCHES, BATCH = 4, 32
 BATCH_PAYLOAD, PAYLOAD = bytes(224 << 10), bytes(32 << 10)
 HOUR_MS = 3_600_000
@@ -56,8 +55,8 @@ def later(payload: bytes) -> job_pb2.Job:
     return job_pb2.Job(handler="later", payload=payload, run_at=timestamp(now_ms() + HOUR_MS))
 
 
-def one_more() -> job_pb2.CreateJobRequest:
-    return job_pb2.CreateJobRequest(job=later(PAYLOAD), request_id=uuid.uuid4().hex)
+def one_more(payload: bytes = PAYLOAD) -> job_pb2.CreateJobRequest:
+    return job_pb2.CreateJobRequest(job=later(payload), request_id=uuid.uuid4().hex)
 
 
 def refusal_by(cluster: Cluster, number: int, request: job_pb2.CreateJobRequest) -> str:
@@ -80,16 +79,18 @@ def alarms(cluster: Cluster) -> list[set[int]]:
 
 
 @pytest.mark.parametrize("reserve", ["50MiB"])
-def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster) -> None:
+def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster, disks: list[Disk]) -> None:
     registered = job_pb2.Job(handler="raw", queue=QUEUE, run_at=timestamp(now_ms()))
     registered_id = cluster.api.create(registered).job.id
     accepted = one_more()
     assert not refusal_by(cluster, 1, accepted)
-    # The log file never shrinks. With more batches, deleting all jobs would barely free enough space.
     for _ in range(BATCHES // 2):
         cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
-    reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
+    reasons = (refusal_by(cluster, number, one_more(BATCH_PAYLOAD)) for number in itertools.cycle((1, 2, 3)))
     assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
+    # The log gives up some space now, which must not end the refusal.
+    for disk in disks:
+        allocate(disk.path / FILLER, 8 << 20)
     expected = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
     until(lambda: all(expected <= kinds for kinds in alarms(cluster)), "all nodes know of it")
     assert [refusal_by(cluster, number, one_more()) for number in (1, 2, 3)] == ["DISKS_NEARLY_FULL"] * 3
@@ -103,6 +104,8 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     (execution,) = cluster.api.executions(registered_id)
     assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
 
+    for disk in disks:
+        disk.free_space()
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda job: delete(cluster, job.id), cluster.api.list_jobs(handler="later")))
     until(lambda: not refusal_by(cluster, 1, one_more()), "new jobs are accepted again")
@@ -111,7 +114,7 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
 
 
 @pytest.mark.parametrize("reserve", ["16MiB"])
-def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs_are_deleted(
+def test_nodes_start_on_completely_full_disks_and_reopen_once_jobs_are_deleted(
     cluster: Cluster, disks: list[Disk]
 ) -> None:
     old = [job for _ in range(BATCHES) for job in cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)]
@@ -123,22 +126,11 @@ def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs
         cluster.node(number).jobs.GetJob(
             job_pb2.GetJobRequest(id=small[-1], read={"linearizable": True}), timeout=10 * TIMEOUT_SCALE
         )
+    for node in cluster.nodes.values():
+        node.kill()
+    ballasts[3].unlink()
     for disk in disks:
         disk.fill()
-
-    def grow() -> list[int]:
-        """Enlarges one job's payload, which is allowed while new jobs are refused. Returns the stopped nodes."""
-        request = job_pb2.UpdateJobRequest(job=job_pb2.Job(id=small.pop(), payload=BATCH_PAYLOAD))
-        request.update_mask.paths.append("payload")
-        with suppress(grpc.RpcError):
-            cluster.node(1).jobs.UpdateJob(request, timeout=TIMEOUT_SCALE)
-        return [number for number, node in cluster.nodes.items() if not node.alive]
-
-    for number in until(grow, "a node has stopped", every_s=0.3):
-        assert f"rm {ballasts[number]}" in cluster.nodes[number].tail()
-    for number, node in cluster.nodes.items():
-        node.kill()
-        ballasts[number].unlink()
     cluster.start()
     until(lambda: all(cluster_pb2.ALARM_KIND_NO_NEW_WORK in kinds for kinds in alarms(cluster)), "work is refused")
 

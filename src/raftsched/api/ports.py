@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model.errors import RaftschedError
+from raftsched.model.errors import DisksNearlyFull
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
@@ -73,7 +73,7 @@ class Core(Protocol):
     def health(self) -> int:
         """A value of raftsched.v1.NodeHealth."""
 
-    def refusal_of_work(self) -> RaftschedError | None:
+    def refusal_of_work(self) -> DisksNearlyFull | None:
         """Returns the error with which new work is refused because the nodes' disks are nearly full, or None.
 
         Must be cheap: every write calls it.

@@ -19,6 +19,7 @@ from raftsched.celery.options import Options
 from raftsched.client import AccessMode, Broadcast, BulkKind, Client, ReceivedBroadcasts, tracing
 from raftsched.client.calls.waiting import never_runs
 from raftsched.client.errors import (
+    DisksNearlyFull,
     IdempotencyConflict,
     JobNotFound,
     PermissionDenied,
@@ -168,8 +169,10 @@ class Broker:
         while True:
             try:
                 return self._cluster._send(calls)
-            except Unavailable as error:
+            except (Unavailable, DisksNearlyFull) as error:
                 if not (is_patient and _is_in_task() and time.monotonic() < deadline_s):
+                    if isinstance(error, DisksNearlyFull):
+                        raise
                     raise BrokerUnavailable(str(error)) from error
                 if not has_warned:
                     logger.warning("the task waits for the cluster, for up to %d s: %s", _TASK_PATIENCE_S, error)

@@ -21,6 +21,7 @@ from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
+from raftsched.state.commands.deadlines import NONE_DEFERRED, Deferred
 from raftsched.state.results import Rejected, Result
 
 logger = logging.getLogger(__name__)
@@ -83,9 +84,9 @@ class LeaderDuties:
         self._assigning = False
         # When the shards and tick tables were last reviewed. NEVER_S makes the next poll review them.
         self._reviewed_s = NEVER_S
-        # The earliest deadline, as of the applied index and the grace in `_read_at`.
+        # The earliest deadline, as of the applied index and the settings in `_read_at`.
         self._deadline_ms: int | None = None
-        self._read_at = -1, 0
+        self._read_at = -1, 0, NONE_DEFERRED
 
     def lead(self, term: int) -> None:
         """Starts leading in `term`, and proposes LeaderStarted."""
@@ -109,7 +110,9 @@ class LeaderDuties:
 
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
-    def poll(self, live_nodes: Mapping[int, int], grace_ms: int = 0) -> float | None:
+    def poll(
+        self, live_nodes: Mapping[int, int], grace_ms: int = 0, deferred: Deferred = NONE_DEFERRED
+    ) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
@@ -127,7 +130,7 @@ class LeaderDuties:
             self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
-            self._expire(now_s, grace_ms),
+            self._expire(now_s, grace_ms, deferred),
             self._reclaim.poll(now_s),
             self._dead_letters.poll(now_s),
             self._sweep.poll(now_s),
@@ -138,12 +141,12 @@ class LeaderDuties:
         """Makes the next poll review shards and schedules. Call it when nodes, workers or schedules have changed."""
         self._reviewed_s = NEVER_S
 
-    def _expire(self, now_s: float, grace_ms: int) -> float | None:
+    def _expire(self, now_s: float, grace_ms: int, deferred: Deferred) -> float | None:
         if self._tick_in_flight:
             return None
-        if self._read_at != (self._machine.applied_index, grace_ms):
-            self._read_at = self._machine.applied_index, grace_ms
-            self._deadline_ms = self._machine.next_deadline_ms(grace_ms)
+        if self._read_at != (self._machine.applied_index, grace_ms, deferred):
+            self._read_at = self._machine.applied_index, grace_ms, deferred
+            self._deadline_ms = self._machine.next_deadline_ms(grace_ms, deferred)
         deadline_ms = self._deadline_ms
         if deadline_ms is None:
             return None
@@ -153,7 +156,12 @@ class LeaderDuties:
             return wait_s
         self._tick_in_flight = True
         self._tick_not_before_s = now_s + TICK_RETRY_S
-        tick = command_pb2.Tick(limit=TICK_LIMIT, grace_ms=grace_ms)
+        tick = command_pb2.Tick(
+            limit=TICK_LIMIT,
+            grace_ms=grace_ms,
+            defers_backfills=deferred.backfills,
+            defers_run_timeouts=deferred.run_timeouts,
+        )
         self._submit(command_pb2.Command(tick=tick), TICK_LIMIT, self._on_ticked)
         return None
 

@@ -102,6 +102,8 @@ class LeasePlanner:
         # Their pools, which are noted only while some worker is ejected.
         self._coming: set[HandlerPool] = set()
         self._is_stopped = False
+        # Set by the engine while full disks suspend all leasing.
+        self.is_suspended = False
         # The size of each lease that an open stream is sending in fragments.
         self._sending_bytes: dict[Stream, int] = {}
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
@@ -316,7 +318,8 @@ class LeasePlanner:
         The arguments come from pacing.py.
         """
         self.due_s = math.inf
-        if self._is_stopped:
+        if self._is_stopped or self.is_suspended:
+            self._full_since_s = math.inf
             return []
         self.awaited_since_s = now_s = self._clock.monotonic()
         self._plans += 1

@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.occupancy import Occupancy
@@ -94,7 +95,7 @@ class MachineViews(Protocol):
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """Returns when the next rate limit that throttles a part of the queue refills, or None if there is none."""
 
-    def next_deadline_ms(self, grace_ms: int = 0) -> int | None: ...
+    def next_deadline_ms(self, grace_ms: int = 0, deferred: Deferred = ..., /) -> int | None: ...
 
 
 class Submit(Protocol):

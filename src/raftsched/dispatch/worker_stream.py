@@ -22,12 +22,20 @@ from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     lease_message,
+    refused_for_disks,
     release_command,
     renew_command,
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
-from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
+from raftsched.model.errors import (
+    Code,
+    DisksNearlyFull,
+    ProtocolViolation,
+    RaftschedError,
+    TooManyRequests,
+    WrongCluster,
+)
 from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
@@ -68,6 +76,10 @@ _TIMEOUT_S, _UPLOADED_TIMEOUT_S = 5.0, 60.0
 RESPONSE_SLACK_S = 0.5
 # A worker without exchanges is asked for a receipt if its stream has been quiet for this long.
 _QUIET_S = 0.1
+# A worker resends a report almost at once when it is asked to. While the disks are full, it is asked only this late.
+FULL_DISKS_RETRY_S = 2.0
+# An attempt that has failed because full disks refused one of its calls becomes a snooze of this length.
+FULL_DISKS_SNOOZE_MS = 30_000
 
 P = ParamSpec("P")
 
@@ -101,6 +113,8 @@ class StreamCore(Protocol):
 
     @property
     def machine(self) -> Machine: ...
+
+    def has_refused_work_lately(self) -> bool: ...
 
     def submit_on_core(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
@@ -401,10 +415,7 @@ class WorkerStream:
         elif kind == "credit":
             self._credit(message.credit)
         elif kind == "fail":
-            notes = self._reports.note_commands(message.fail.notes, "fail.notes")
-            watched = message.fail.failures if message.fail.wants_dead_letters else ()
-            self._submit_results(notes + self._reports.fail_commands(message.fail), message.fail.sequence, watched)
-            self._hub.failure_log.add(self.session, self.worker, message.fail.failures)
+            self._fail(message.fail)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
         elif kind == "started":
@@ -444,6 +455,15 @@ class WorkerStream:
         if execution_log.isEnabledFor(logging.DEBUG):
             for completed in ack.leases:
                 self._log_executions("acknowledged", completed.token, completed.execution_ids)
+
+    def _fail(self, fail: worker_pb2.Fail) -> None:
+        if (refused := refused_for_disks(fail)) and self._core.has_refused_work_lately():
+            for failure in refused:
+                failure.snooze, failure.retry_after_ms = True, FULL_DISKS_SNOOZE_MS
+        notes = self._reports.note_commands(fail.notes, "fail.notes")
+        watched = fail.failures if fail.wants_dead_letters else ()
+        self._submit_results(notes + self._reports.fail_commands(fail), fail.sequence, watched)
+        self._hub.failure_log.add(self.session, self.worker, fail.failures)
 
     def _continue_upload(self, fragment: worker_pb2.Fragment) -> None:
         if self._upload is None:
@@ -577,6 +597,9 @@ class WorkerStream:
                 confirm.ClearField("stale_execution_ids")
             if watched and not confirm.retry:
                 self._confirm_with_dead_letters(confirm, watched)
+            elif confirm.retry and isinstance(result, Rejected) and isinstance(result.error, DisksNearlyFull):
+                message = worker_pb2.ServerMessage(confirm=confirm)
+                asyncio.get_running_loop().call_later(FULL_DISKS_RETRY_S, self.send, message)
             else:
                 self.send(worker_pb2.ServerMessage(confirm=confirm))
 

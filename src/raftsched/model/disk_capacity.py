@@ -1,4 +1,4 @@
-"""Computes the thresholds of free disk space at which a node warns, or the cluster refuses new work.
+"""Computes the thresholds of free disk space at which a node warns, or the cluster refuses or suspends work.
 
 `node/disk_watch.py` and `node/disk_relief.py` apply them. All sizes are in bytes.
 
@@ -6,7 +6,9 @@
 * `reusable` is space in the node's own files that it can use again, such as the pages of deleted rows.
 * The *usable* space is what the node can count on from both; see `usable_bytes`.
 * The *reserve* is the usable space that new work must not consume.
-* The *ballast* is a placeholder file that an operator can delete to start a node on a completely full disk.
+* The *floor* is the part of the reserve that accepted work must not consume either. It is left for deleting jobs.
+* The *headroom* is the space above the floor.
+* The *ballast* is a placeholder file that a node gives up when another program has filled its disk.
 """
 
 # The reserve covers the log, which may grow by 256 MiB, and lets existing jobs run and be deleted.
@@ -14,7 +16,7 @@ _MIN_RESERVE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
 # The threshold for a warning is a tenth of the disk, but at most this much; see `is_nearly_short`.
 _AMPLE_BYTES = 10 << 30
-# The log may take this much however full the disk is.
+# The log takes this much unless the disk is low.
 _LOG_BYTES = 256 << 20
 _MAX_BALLAST_BYTES = 128 << 20
 # Smaller amounts are not worth releasing, because every commit frees some pages that the next commits need again.
@@ -48,6 +50,24 @@ def is_short(usable: int, reserve: int, *, was_short: bool) -> bool:
     return usable < (reserve + reserve // 4 if was_short else reserve)
 
 
+def floor_bytes(reserve: int, total: int) -> int:
+    """Returns a quarter of the reserve, and no more than a sixteenth of the disk."""
+    return min(reserve // 4, total // 16)
+
+
+def headroom_bytes(free: int, reusable: int, floor: int) -> int:
+    """Returns the space above the floor, which may be negative. Here `reusable` excludes the ballast.
+
+    It relies less on reusable space than `usable_bytes` does, because a mistake here stops the node.
+    """
+    return min(free + reusable, 2 * free) - floor
+
+
+def is_critical(headroom: int, floor: int, *, was_critical: bool) -> bool:
+    """Whether nothing should start, so that the headroom is left for the results of what runs. It has hysteresis."""
+    return headroom < (floor + floor // 2 if was_critical else floor)
+
+
 def is_nearly_short(usable: int, total: int, reserve: int) -> bool:
     """Whether usable space is low enough for a warning, which comes well before the reserve is reached.
 
@@ -65,12 +85,16 @@ def bytes_to_release(free: int, reusable: int, reserve: int) -> int:
     return lacking if lacking >= _MIN_RELEASE_BYTES else 0
 
 
+def full_ballast_bytes(reserve: int) -> int:
+    return min(reserve // 4, _MAX_BALLAST_BYTES)
+
+
 def ballast_size(free: int, reusable: int, reserve: int) -> int:
     """Returns the size of the ballast to create.
 
     The size is 0 while `free` exceeds both four times the reserve and 1 GiB, or if the disk is too full to spare the
     space.
     """
-    size = min(reserve // 4, _MAX_BALLAST_BYTES)
+    size = full_ballast_bytes(reserve)
     can_spare = not is_short(usable_bytes(free - size, reusable + size), reserve, was_short=True)
     return size if can_spare and free <= 4 * max(reserve, _MIN_RESERVE_BYTES) else 0

@@ -9,5 +9,6 @@ the one thread that runs Raft and writes the state.
 * Corruption: `divergence`, `verification`, `corruption_note`.
 * Clocks: `cluster_clock` checks this machine's clock, and `clock_rewind` sets the replicated clock back.
 * Rolling upgrades: `upgrade`.
-* Full disks: `disk_watch` decides when new work is refused, and `disk_relief` frees and reserves space.
+* Full disks: `disk_watch` decides when work is refused or suspended, and `disk_gate` which reports still fit.
+  `disk_relief` frees and reserves space, and `start_room` frees it before a start.
 """

@@ -22,7 +22,14 @@ from raftsched.dispatch.pending import OnResult
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model import levels
-from raftsched.model.errors import NodeNotReady, NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
+from raftsched.model.errors import (
+    DisksNearlyFull,
+    NodeNotReady,
+    NoQuorum,
+    OutcomeUnknown,
+    RaftschedError,
+    TooManyRequests,
+)
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock_rewind import time_for_requests_ms
 from raftsched.node.config import NodeConfig
@@ -32,6 +39,7 @@ from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.snapshot_room import find_room
+from raftsched.node.start_room import make_room
 from raftsched.node.turns import Turns
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
@@ -302,9 +310,12 @@ class Core:
     def _is_stalled(self) -> bool:
         return self._engine.clock.monotonic() > self._iterated_s + LONGEST_WAIT_S + STALLED_AFTER_S
 
-    def refusal_of_work(self) -> RaftschedError | None:
+    def refusal_of_work(self) -> DisksNearlyFull | None:
         """Returns the error with which new work is refused because disks are full, or None."""
         return self._engine.disk_watch.refusal()
+
+    def has_refused_work_lately(self) -> bool:
+        return self._engine.clock.monotonic() < self._engine.disk_watch.refused_until_s
 
     @property
     def is_leader(self) -> bool:
@@ -473,6 +484,7 @@ class Core:
         return self._wait_s == 0.0 or not self._inbox.empty() or not self.is_alone
 
     def _open(self) -> None:
+        make_room(self._config.data_dir, self._config.disk_reserve_bytes)
         wake = self._peers.wake
         environment = EngineEnvironment(
             clock=SystemClock(),

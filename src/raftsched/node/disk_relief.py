@@ -2,14 +2,12 @@
 
 LMDB never shrinks its file, so when the disk runs low, the pages of deleted rows are returned to the file system by
 punching holes. A *ballast* file reserves the space that a node needs to start and to delete jobs on a completely full
-disk. Only an operator removes the ballast: a node that did so itself would fill that space too before anybody noticed.
+disk. A running node gives up half of it to stay alive, and keeps the rest for its next start (start_room.py).
 """
 
 import logging
 import os
-import shutil
 from collections.abc import Callable
-from pathlib import Path
 
 from raftsched.model import disk_capacity
 from raftsched.store.environment import Store
@@ -27,7 +25,7 @@ LONGEST_PAUSE_S = 16.0
 
 
 class DiskRelief:
-    """Releases free pages and creates the ballast.
+    """Releases free pages, and sizes the ballast.
 
     `DiskWatch` calls it on the core thread, between two applied log entries. `commit` ends the store's write
     transaction.
@@ -50,6 +48,8 @@ class DiskRelief:
         `free` is the disk's free bytes, `reusable` the bytes of free pages in the store, and `reserve` the threshold
         for refusing work. Raises StoreCorrupt, and the errors of `commit`.
         """
+        if free < (half := disk_capacity.full_ballast_bytes(reserve) // 2) // 2 and self._shrink_ballast(half):
+            return True
         if now_s < self._due_s:
             return False
         if wanted := disk_capacity.bytes_to_release(free, reusable, reserve):
@@ -58,7 +58,7 @@ class DiskRelief:
             if wanted and self._store.release_free_pages(wanted, within_s=RELEASE_WITHIN_S):
                 self._pause_s = 0.0
                 return True
-            if (size := disk_capacity.ballast_size(free, reusable, reserve)) and not self._ballast.exists():
+            if (size := disk_capacity.ballast_size(free, reusable, reserve)) > self._ballast_length():
                 disk_space.allocate(self._ballast, size)
         except OSError as error:
             logger.warning("cannot reserve or release disk space in %s: %s", self._ballast.parent, error)
@@ -68,13 +68,16 @@ class DiskRelief:
         self._due_s = now_s + self._pause_s
         return False
 
+    def _ballast_length(self) -> int:
+        return self._ballast.stat().st_size if self._ballast.exists() else 0
 
-def advice(data_dir: Path) -> str:
-    """Returns advice for the operator of a node that could not write: to remove the ballast.
-
-    Returns "" if there is no ballast, or if the disk already has as much free space as the ballast would give.
-    """
-    ballast = data_dir / BALLAST
-    if not os.path.exists(ballast) or shutil.disk_usage(data_dir).free >= disk_space.allocated_bytes(ballast):
-        return ""
-    return f"run `rm {ballast}`, start the node, and delete jobs that are no longer needed"
+    def _shrink_ballast(self, size: int) -> bool:
+        try:
+            if self._ballast_length() <= size:
+                return False
+            os.truncate(self._ballast, size)
+        except OSError as error:
+            logger.warning("cannot shrink %s: %s", self._ballast, error)
+            return False
+        logger.warning("the disk is full: this node uses half of %s", self._ballast)
+        return True

@@ -30,8 +30,9 @@ from raftsched.node.clock_rewind import ClockRewinder
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_forecast import DiskForecaster
+from raftsched.node.disk_gate import DiskGate
 from raftsched.node.disk_relief import DiskRelief
-from raftsched.node.disk_watch import DiskWatch
+from raftsched.node.disk_watch import DiskWatch, Writes
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.environment import EngineEnvironment
 from raftsched.node.own_ports import own_ports
@@ -45,6 +46,7 @@ from raftsched.raft.config import LOG_KEEP_ENTRIES, LogWindow, RaftConfig
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
 from raftsched.raft.replica import Replica
+from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.machine import Machine
 from raftsched.state.results import Effects, Rejected, Result, SessionOpened
 from raftsched.store.environment import Store
@@ -149,7 +151,9 @@ class Engine:
             measure=environment.measure_disk,
             relief=DiskRelief(self.store, self.machine.commit),
             now_s=self.clock.monotonic(),
+            writes=lambda: Writes(self._log.appended_bytes, self._log.last_index, self.machine.committed_index),
         )
+        self._disk_gate = DiskGate(self.disk_watch)
         self._verifications = Verifications(
             node_id=config.node_id,
             members=lambda: self.replica.membership.voters,
@@ -245,6 +249,7 @@ class Engine:
         self._sync_membership()
         self._transport.report_for = self._report_for
         self._transport.on_report = self._on_report
+        self._watch_disks(self.clock.monotonic())
 
     def poll(self) -> float:
         """Does all work that is due, but applies at most one entry. Returns the seconds until the next poll is due."""
@@ -262,7 +267,7 @@ class Engine:
         self._detect_snapshot()
         self._sync_leadership()
         now_s = self.clock.monotonic()
-        if not self._draining:
+        if not (self._draining or self.rounds.planner.is_suspended):
             waits.append(self._fire_loop.poll())
         waits.append(self._chores.poll(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.poll(now_s)
@@ -283,12 +288,7 @@ class Engine:
 
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
-        if self.disk_watch.poll(self.replica.membership.voters, now_s):
-            self._reports.report_at_once()
-        if disk := self.disk_watch.reading:
-            self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve)
-            if disk.free < disk.reserve:
-                self.replica.on_low_disk()
+        self._watch_disks(now_s)
         self._reports.send_overdue(now_s)
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
@@ -302,12 +302,27 @@ class Engine:
             waits.append(self._bulk_loop.poll(now_s))
             # The freeze may have begun within this poll, and the duties are about to expire sessions.
             self._check_for_freeze()
-            waits.append(self._duties.poll(self._live_nodes(now_s), late_ms))
+            waits.append(self._duties.poll(self._live_nodes(now_s), late_ms, self._deferred_timers(now_s)))
             waits.append(self._eviction.poll(now_s))
             self._notes.budget = self._eviction.status
         self._forecast_disk(now_s)
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
+
+    def _watch_disks(self, now_s: float) -> None:
+        watch = self.disk_watch
+        if watch.poll(self.replica.membership.voters, now_s):
+            self._reports.report_at_once()
+        self.rounds.planner.is_suspended = watch.is_suspended
+        if disk := watch.reading:
+            self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve, least_bytes=watch.floor_bytes // 2 or None)
+            if disk.free < disk.reserve:
+                self.replica.on_low_disk()
+
+    def _deferred_timers(self, now_s: float) -> Deferred:
+        if self.machine.level < levels.DEFERRED_TIMERS:
+            return Deferred()
+        return Deferred(self.disk_watch.is_suspended, run_timeouts=now_s < self.disk_watch.suspended_until_s)
 
     def _forecast_disk(self, now_s: float) -> None:
         if (disk := self.disk_watch.reading) is None or self.health != cluster_pb2.NODE_HEALTH_SERVING:
@@ -354,6 +369,10 @@ class Engine:
 
         A worker's command or a single create is merged with others, and may get their timeout (`Rounds.add`).
         """
+        if not self.disk_watch.is_ample:
+            if not (admitted := self._disk_gate.admit(command, on_result, members=len(self.replica.membership.voters))):
+                return
+            on_result = admitted
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
         elif self._diverged or self._closing or not self.rounds.add(Proposal(command, ops, on_result), timeout_s):
@@ -382,7 +401,13 @@ class Engine:
         self._peers.reported(
             node_id, credit=report.worker_credit, applied_index=report.applied_index, own_index=own_index, now_s=now_s
         )
-        self.disk_watch.reported(node_id, report.low_space_bytes if report.HasField("low_space_bytes") else None, now_s)
+        self.disk_watch.reported(
+            node_id,
+            report.low_space_bytes if report.HasField("low_space_bytes") else None,
+            now_s,
+            headroom_bytes=report.headroom_bytes if report.HasField("headroom_bytes") else None,
+            is_critical=report.is_disk_critical,
+        )
         self._on_peer_clock(node_id, report.wall_ms)
         self._divergence.reported(node_id, report.applied_index, report.state_digest)
         if report.HasField("verified"):
@@ -509,6 +534,8 @@ class Engine:
             http_url=self._config.http.url if self.machine.level >= levels.PEER_HEALTH else "",
             health=self.health if self.machine.level >= levels.PEER_HEALTH else 0,
             low_space_bytes=self.disk_watch.low_space_bytes,
+            headroom_bytes=self.disk_watch.headroom_bytes,
+            is_disk_critical=self.disk_watch.is_critical,
             disk=self._notes.disks.get(self._config.node_id),
             budget=self._notes.budget if self.replica.is_leader else None,
             ports=own_ports(self._config, credentials),

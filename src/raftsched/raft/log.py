@@ -93,6 +93,8 @@ class RaftLog:
         # The size of the entries' pages after the last finished write. `_bytes` is that size, adjusted by the commands
         # that were appended or deleted since.
         self._written_bytes = self._bytes = 0
+        # The size of all commands that have been appended since the log was opened.
+        self.appended_bytes = 0
         # The bytes of free pages that the next write returns to the file system, and those that the last attempt could
         # not return, as on a file system without holes.
         self._release_bytes = self._unreleased_bytes = 0
@@ -436,6 +438,7 @@ class RaftLog:
             self._term_starts.append(index)
             self._terms.append(term)
         self._bytes += size
+        self.appended_bytes += size
         self._last_index = index
 
     # --- durability ---------------------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 Every node keeps entries by the same rules, so a returning follower finds them whichever node leads by then:
 
-* The newest entries stay, up to `log_keep_entries` and `log_keep_bytes`.
+* The newest entries stay, up to `log_keep_entries` and `log_keep_bytes`. A disk that runs low keeps fewer bytes.
 * With a `LogWindow`, all recent entries stay too, as far as the disk has room, and no entry stays beyond a maximum age.
 * Whatever these limits say, an entry stays while this node's state, or the receiver of a snapshot, needs it.
 """
@@ -38,18 +38,33 @@ class LogCompaction:
         self._config, self._clock, self._log, self._machine = shared.config, shared.clock, shared.log, shared.machine
         self._consensus, self._replication, self._commits, self._sender = shared.consensus, replication, commits, sender
         # The disk's free bytes beyond what the node needs otherwise. Negative if it lacks some, and None if unknown.
-        self.spare_disk_bytes: int | None = None
+        self._spare_disk_bytes: int | None = None
+        # `log_keep_bytes`, or less while the disk lacks the room for it.
+        self.keep_bytes = self._config.log_keep_bytes
         # When the next step of a long compaction is due. The regular checks need no tick of their own.
         self.due_s = math.inf
         self._started_s = self._checked_s = self._clock.monotonic()
         # The index and the timestamp of the oldest entry, so that a check that finds nothing to do reads nothing.
         self._oldest = 0, 0
 
+    def set_disk(self, spare_bytes: int, least_bytes: int | None) -> None:
+        self._spare_disk_bytes, self.keep_bytes = spare_bytes, self._config.log_keep_bytes
+        if least_bytes is not None:
+            self.keep_bytes = min(self.keep_bytes, max(least_bytes, (spare_bytes + self._log.size_bytes) // 2))
+
     def poll(self, now_s: float) -> None:
         config, log = self._config, self._log
         if config.log_window is None:
             most = self._step_entries(now_s)
-            log.compact_to(log.compaction_target(config.log_keep_entries, config.log_keep_bytes, most))
+            target = log.compaction_target(config.log_keep_entries, self.keep_bytes, most)
+            if self.keep_bytes < config.log_keep_bytes and target > log.base_index:
+                log.request_flush()
+            log.compact_to(target)
+            if self.keep_bytes < config.log_keep_bytes and now_s >= self._checked_s + CHECK_EVERY_S:
+                self._checked_s = now_s
+                if log.size_bytes > self.keep_bytes:
+                    self._commits.make_safe(now_s)
+                self._release_space()
         elif now_s >= min(self.due_s, self._checked_s + CHECK_EVERY_S):
             self._checked_s = now_s
             self.due_s = now_s + STEP_EVERY_S if self._compact_to_window(config.log_window, now_s) else math.inf
@@ -60,9 +75,9 @@ class LogCompaction:
         most, target = self._step_entries(now_s), log.base_index
         is_crowded = log.size_bytes > (room_bytes := self._room_bytes(window))
         if is_crowded or self._has_older(window.recent_ms):
-            if len(log) > config.log_keep_entries or log.size_bytes > config.log_keep_bytes:
+            if len(log) > config.log_keep_entries or log.size_bytes > self.keep_bytes:
                 self._commits.make_safe(now_s)
-            surplus = log.compaction_target(config.log_keep_entries, config.log_keep_bytes, most)
+            surplus = log.compaction_target(config.log_keep_entries, self.keep_bytes, most)
             crowded = log.compaction_target(len(log), room_bytes, most)
             target = max(min(surplus, crowded), self._last_older(window.recent_ms, surplus))
         if now_s >= self._started_s + START_GRACE_S and self._has_older(window.max_age_ms):
@@ -72,13 +87,17 @@ class LogCompaction:
         if target > log.base_index:
             log.compact_to(target)
             log.request_flush()
-        return log.release_space(SPARE_BYTES) or has_more
+        return self._release_space() or has_more
+
+    def _release_space(self) -> bool:
+        is_tight = self.keep_bytes < self._config.log_keep_bytes
+        return self._log.release_space(min(SPARE_BYTES, self.keep_bytes // 4) if is_tight else SPARE_BYTES)
 
     def _room_bytes(self, window: LogWindow) -> int:
         """Returns a third of the space that would be spare without the log, which so gives way to a growing state."""
-        if self.spare_disk_bytes is None:
+        if self._spare_disk_bytes is None:
             return window.max_bytes
-        return min(window.max_bytes, (self.spare_disk_bytes + self._log.file_bytes) // 3)
+        return min(window.max_bytes, (self._spare_disk_bytes + self._log.file_bytes) // 3)
 
     def _has_older(self, age_ms: int) -> bool:
         """Whether the log begins with an applied entry that is older than `age_ms`."""

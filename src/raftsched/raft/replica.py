@@ -193,12 +193,15 @@ class Replica:
 
     def on_low_disk(self) -> None:
         """Abandons a snapshot transfer for which the log has outgrown its limit, rather than fill this node's disk."""
-        if self._log.size_bytes > self._config.log_keep_bytes:
+        if self._log.size_bytes > self._compaction.keep_bytes:
             self._snapshots.sender.unpin(self._log.base_index)
 
-    def set_spare_disk_bytes(self, spare_bytes: int) -> None:
-        """Reports the free disk space of which the log may take a share. It is negative if the node lacks space."""
-        self._compaction.spare_disk_bytes = spare_bytes
+    def set_spare_disk_bytes(self, spare_bytes: int, *, least_bytes: int | None = None) -> None:
+        """Reports the free disk space of which the log may take a share. It is negative if the node lacks space.
+
+        With `least_bytes`, even the newest entries give way, down to that size.
+        """
+        self._compaction.set_disk(spare_bytes, least_bytes)
 
     # --- members and leadership ---------------------------------------------------------------------------------------
 

@@ -516,12 +516,12 @@ class Machine:
         """Returns when a rate limit next admits a throttled execution of the queue; None if no rate throttles it."""
         return self._context.ready.refill_ms(queue, handlers)
 
-    def next_deadline_ms(self, grace_ms: int = 0) -> int | None:
+    def next_deadline_ms(self, grace_ms: int = 0, deferred: deadlines.Deferred = deadlines.NONE_DEFERRED) -> int | None:
         """Returns when the next timer expires, such as a session's expiry or a run timeout; None if there is none.
 
-        The leader then proposes the Tick command, which processes the timers. `grace_ms` is its field of that name.
+        The leader then proposes the Tick command, which processes the timers. The arguments are its fields.
         """
-        return deadlines.next_deadline_ms(self._context, grace_ms)
+        return deadlines.next_deadline_ms(self._context, grace_ms, deferred)
 
     def schedules_to_extend(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
         """Returns up to `limit` schedules in use that are running out of precomputed ticks, the most urgent first."""

@@ -119,7 +119,7 @@ class LocalCore:
     def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
         self.sent_broadcasts.append((peer, message))
 
-    def refusal_of_work(self) -> RaftschedError | None:
+    def refusal_of_work(self) -> DisksNearlyFull | None:
         return None if self.takes_work else DisksNearlyFull()
 
     async def read_barrier(self) -> int:

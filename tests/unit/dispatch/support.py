@@ -118,7 +118,7 @@ class Views:
     def ready_in(self, _lane: bytes) -> int:
         return 0
 
-    def next_deadline_ms(self, grace_ms: int = 0) -> int | None:
+    def next_deadline_ms(self, grace_ms: int = 0, _deferred: object = None) -> int | None:
         return None if self.deadline_ms is None else self.deadline_ms + grace_ms
 
     outdated: list[object] = field(default_factory=list)

@@ -6,7 +6,7 @@ afterwards. A later claim of the same key then returns the stored result. Keys c
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from itertools import groupby
+from itertools import compress, groupby
 
 from google.protobuf.message import Message
 
@@ -100,8 +100,19 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
         """Submits a ChangeKeys command, and returns the results of its completions and then of its claims.
 
-        Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command.
+        While full disks suspend work, no step or dedup block may begin, since its result might not be stored.
         """
+        if (refusal := self._gate.core.refusal_of_work()) is None or not refusal.is_suspension:
+            return await self._submit(command, context)
+        change = command.change_keys
+        passes = [claim.read_only or claim.records_start for claim in change.claims]
+        rest = command_pb2.ChangeKeys(completions=change.completions, claims=compress(change.claims, passes))
+        passes = [True] * len(change.completions) + passes
+        results = iter(await self._submit(command_pb2.Command(change_keys=rest), context) if any(passes) else ())
+        return [next(results) if has_passed else Rejected(refusal) for has_passed in passes]
+
+    async def _submit(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
+        """Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command."""
         completions, claims = command.change_keys.completions, command.change_keys.claims
         if self._gate.core.machine.level >= levels.BATCHED_DEDUP_KEYS:
             changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))

@@ -36,6 +36,9 @@ _CATCH_UP_S = 1.0
 # The most upstream links to follow when searching for a dependent job's time zone.
 _MAX_UPSTREAM_STEPS = 100
 
+# The reasons that would blame workers or load for what a suspension causes.
+_BACKLOGS = ("WORKERS_BUSY", "HIGHER_PRIORITY_FIRST", "FIRE_BACKLOG", "CATCHING_UP")
+
 
 class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
     """The gRPC servicer for `raftsched why`."""
@@ -59,11 +62,9 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
             found = []
         add_overload(found, known)
         reason = reason_of(found[0]) if found else ""
-        if self._core.refusal_of_work() is not None:
-            # Existing jobs still run when the disks are full. Full disks are therefore the main explanation only for an
-            # idle queue, whose new work is being refused.
+        if (refusal := self._core.refusal_of_work()) is not None:
             remove_advice(found, "job trigger", "dead-letter replay")
-            found.insert(0 if reason == "IDLE" else 1, _disks_full())
+            _add_disks_full(found, is_suspension=refusal.is_suspension)
         if known.clock.ahead_ms:
             found.append(_clock_ahead(known))
         if not known.has_quorum:
@@ -172,9 +173,20 @@ def _no_quorum(known: ClusterView) -> Explanation:
     )
 
 
-def _disks_full() -> Explanation:
-    summary = "the disks are nearly full, so new jobs, triggers and replays are refused, but existing jobs still run"
-    return make_explanation("DISKS_FULL", summary, "free up space on the nodes' disks", "cluster status")
+def _add_disks_full(found: list[Explanation], *, is_suspension: bool) -> None:
+    """Full disks are the main explanation for an idle queue, and during a suspension for all that could run."""
+    existing = "wait, as may the results of running handlers" if is_suspension else "still run"
+    summary = f"the disks are nearly full, so new jobs, triggers and replays are refused; existing jobs {existing}"
+    full = make_explanation(
+        "DISKS_FULL", summary, "delete jobs, or free up space on the nodes' disks", "cluster status"
+    )
+    reason = reason_of(found[0]) if found else ""
+    is_main = reason == "IDLE" or (is_suspension and reason in (*_BACKLOGS, "RUNNING", "WAITS_FOR_CHILDREN"))
+    if is_suspension:
+        if found:
+            full.job_id, full.execution_id, full.queue = found[0].job_id, found[0].execution_id, found[0].queue
+        found[:] = [one for one in found if reason_of(one) not in _BACKLOGS]
+    found.insert(0 if is_main else 1, full)
 
 
 def _clock_ahead(known: ClusterView) -> Explanation:

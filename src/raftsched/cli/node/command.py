@@ -204,9 +204,9 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason, field=error.field) from error
         except OSError as error:
-            from raftsched.node import disk_relief
+            from raftsched.node import start_room
 
-            raise Failure(str(error), advice=disk_relief.advice(config.data_dir)) from error
+            raise Failure(str(error), advice=start_room.advice(config.data_dir)) from error
 
 
 def _recovery_advice(data_dir: Path) -> str:

@@ -111,7 +111,7 @@ class AlarmWatch:
 
     def _cluster_alarms(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
         if not takes_work:
-            message = "The nodes' disks are nearly full, so new work is refused. Registered jobs continue to run."
+            message = "The nodes' disks are nearly full, so new work is refused. Registered jobs may have to wait."
             yield Alert(kind=alert_pb2.ALERT_KIND_NO_NEW_WORK, message=message)
         if 0 < view.dead_letter_quota < self._machine.counters.dead_letters:
             message = f"There are more than {view.dead_letter_quota:,} dead letters."

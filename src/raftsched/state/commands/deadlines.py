@@ -7,6 +7,7 @@ risen. The command is unrelated to the ticks of a schedule.
 """
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import cancelled_backlog, delete, restamp, run_timeouts, schedules, sessions, set_level
@@ -34,8 +35,18 @@ _BACKGROUND_WORK: dict[int, Callable[[ApplyContext, bytes], None]] = {
 }
 
 
-def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
-    """Returns when a Tick with this `grace_ms` next has work; None if it has none.
+class Deferred(NamedTuple):
+    """The timers that wait because of full disks. Workers still enforce run timeouts themselves."""
+
+    backfills: bool = False
+    run_timeouts: bool = False
+
+
+NONE_DEFERRED = Deferred()
+
+
+def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferred = NONE_DEFERRED) -> int | None:
+    """Returns when a Tick with these settings next has work; None if it has none.
 
     Sessions and run timeouts never expire before `session_floor_ms`, the end of the grace period that a new leader
     grants to workers.
@@ -45,11 +56,11 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
     if expiry_ms is not None:
         times.append(max(expiry_ms + grace_ms, context.state.session_floor_ms))
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
-    if timeout_ms is not None:
+    if timeout_ms is not None and not deferred.run_timeouts:
         times.append(max(timeout_ms + run_timeouts.report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
     for kind in (keys.START_DEADLINE, keys.BORROWING, *_BACKGROUND_WORK):
         start_ms = _first_ms(context, kind)
-        if start_ms is not None:
+        if start_ms is not None and not (kind == keys.BACKFILL and deferred.backfills):
             times.append(start_ms)
     if (compaction_ms := compaction.next_slice_ms(context)) is not None:
         times.append(compaction_ms)
@@ -83,7 +94,8 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
-        for key in _expired(context, keys.RUN_TIMEOUT, limit, run_timeouts.report_grace_ms(context) + grace_ms):
+        timeouts = 0 if command.defers_run_timeouts else limit
+        for key in _expired(context, keys.RUN_TIMEOUT, timeouts, run_timeouts.report_grace_ms(context) + grace_ms):
             if budget.is_spent:
                 break
             run_timeouts.expire(context, key)
@@ -94,6 +106,8 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     if timer_keys := _expired(context, keys.BORROWING, min(limit, borrowing.TIMERS_AT_ONCE)):
         borrowing.on_timers(context, timer_keys)
     for kind, advance in _BACKGROUND_WORK.items():
+        if kind == keys.BACKFILL and command.defers_backfills:
+            continue
         budget = Budget(context.writer, BACKGROUND_ROWS)
         for key in _expired(context, kind, limit):
             advance(context, key)

@@ -134,6 +134,8 @@ def _decode(level: int, data: bytes) -> Command:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:
         _clear_still_runs(command)
+    if level < levels.DEFERRED_TIMERS and command.HasField("tick"):
+        command.tick.defers_backfills = command.tick.defers_run_timeouts = False
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
         command.tick.grace_ms = 0
     if level < levels.JOURNALS and command.check_wait.other_signals:
