@@ -38,6 +38,9 @@ const (
 	ErrOutcomeUnknown Reason = "OUTCOME_UNKNOWN"
 	// ErrJobFailed means that a job became a dead letter, was cancelled or can no longer run.
 	ErrJobFailed Reason = "JOB_FAILED"
+	// ErrResultRemoved means that a job has succeeded, but retention or the size budget has removed its result. If the
+	// job itself is gone too, the error also matches [ErrJobNotFound].
+	ErrResultRemoved Reason = "RESULT_REMOVED"
 )
 
 // Error describes a failed call or an invalid setting. Get it with [errors.As].
@@ -58,7 +61,9 @@ type Error struct {
 func (e *Error) Error() string { return fmt.Sprintf("raftsched: %s: %s", e.Reason, e.Message) }
 
 // Is reports whether the target is this error's reason.
-func (e *Error) Is(target error) bool { return target == e.Reason }
+func (e *Error) Is(target error) bool {
+	return target == e.Reason || target == ErrResultRemoved && e.Metadata["result"] == "removed"
+}
 
 // Unwrap returns the context's error if the context has ended the call.
 func (e *Error) Unwrap() error { return e.cause }

@@ -92,6 +92,9 @@ func UpstreamResult[T any](ctx context.Context, e *Execution, upstream string) (
 		if found.Node != upstream && fmt.Sprint(found.JobId) != upstream {
 			continue
 		}
+		if found.ExecutionId == 0 && found.State == pb.UpstreamState_UPSTREAM_STATE_SUCCEEDED {
+			return result, fmt.Errorf("upstream %q has succeeded: %w", upstream, ErrResultRemoved)
+		}
 		if found.ExecutionId == 0 {
 			return result, fmt.Errorf("upstream %q has not run: %w", upstream, ErrNoResult)
 		}

@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -183,7 +184,8 @@ func paged[T any](fetch func(token string) (items []*T, next string, err error))
 }
 
 // WaitResult waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring
-// job, it returns the result of the newest execution. The error is [ErrJobFailed] if the job cannot succeed any more.
+// job, it returns the result of the newest execution. The error is [ErrJobFailed] if the job cannot succeed any more,
+// and [ErrResultRemoved] if it has succeeded, but its result is no longer stored.
 func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (result T, err error) {
 	began := time.Now()
 	var executionID uint64
@@ -195,7 +197,7 @@ func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (resul
 			executionID, succeeded, err = pollExecution(ctx, client, executionID)
 		}
 		if err != nil {
-			return result, err
+			return resultFromError[T](err)
 		}
 		if succeeded {
 			return resultOf[T](ctx, client, executionID)
@@ -248,9 +250,18 @@ func resultOf[T any](ctx context.Context, client *Client, executionID uint64) (r
 	request := &pb.GetResultRequest{ExecutionId: executionID, Read: &pb.ReadOptions{Linearizable: true}}
 	response, err := pb.NewExecutionServiceClient(client).GetResult(ctx, request)
 	if err != nil {
-		return result, err
+		return resultFromError[T](err)
 	}
 	return decode[T](encoded{response.Result, response.Encoding})
+}
+
+// resultFromError returns the error, unless it is about a removed success whose handler returned no value.
+func resultFromError[T any](err error) (result T, _ error) {
+	var failure *Error
+	if errors.As(err, &failure) && failure.Metadata["result"] == "none" {
+		return decode[T](encoded{})
+	}
+	return result, err
 }
 
 func createRequest(handler string, payload any, options []Option) (*pb.CreateJobRequest, error) {

@@ -6,7 +6,7 @@ import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
 import { ChildService, type JournalEntry } from "./gen/raftsched/v1/child_pb.js";
-import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
+import { type Execution, ExecutionService, ExecutionState, ResultEncoding } from "./gen/raftsched/v1/execution_pb.js";
 import {
   type CreateJobRequest,
   CreateJobRequestSchema,
@@ -223,10 +223,15 @@ export class Client extends Channels {
   /**
    * Waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring job, it
    * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. Only a signal,
-   * such as `AbortSignal.timeout(ms)`, limits the wait. `timeoutMs` applies to each call that reads the job.
+   * such as `AbortSignal.timeout(ms)`, limits the wait. `timeoutMs` applies to each call that reads the job. If the
+   * job has succeeded but its result is no longer stored, the error has `resultRemoved`.
    */
   async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: CallOptions = {}): Promise<T> {
     checkType("decode", decode, "a function");
+    return this.#waitResult(jobId, decode, options).catch((error) => resultFromError(error, decode));
+  }
+
+  async #waitResult<T>(jobId: bigint, decode: Decoder<T>, options: CallOptions): Promise<T> {
     const beganMs = performance.now();
     for (let id = 0n; ; ) {
       if (id) {
@@ -252,9 +257,17 @@ export class Client extends Channels {
 
   /** Returns the result of one execution. Fails with NO_RESULT unless the execution has succeeded. */
   async result<T>(executionId: bigint, decode: Decoder<T>, options?: CallOptions): Promise<T> {
-    const response = await this.call(ExecutionService.method.getResult, { executionId, read: LINEARIZABLE }, options);
-    return decodeResult(decode, response.result, response.encoding);
+    return this.call(ExecutionService.method.getResult, { executionId, read: LINEARIZABLE }, options).then(
+      (response) => decodeResult(decode, response.result, response.encoding),
+      (error) => resultFromError(error, decode),
+    );
   }
+}
+
+/** Throws the error, unless it is about a removed success whose handler returned no value. */
+function resultFromError<T>(error: unknown, decode: Decoder<T>) {
+  if (!(error instanceof RaftschedError && error.metadata.result === "none")) throw error;
+  return decodeResult(decode, new Uint8Array(), ResultEncoding.UNSPECIFIED);
 }
 
 export function optionsOf(task: Task<unknown>, value: unknown, options: SendOptions): JobOptions {

@@ -16,6 +16,7 @@ export type Reason =
   | "JOB_FAILED"
   | "IDEMPOTENCY_CONFLICT"
   | "NO_RESULT"
+  | "RESULT_REMOVED"
   | "UNAUTHENTICATED"
   | "PERMISSION_DENIED"
   | "UNAVAILABLE"
@@ -38,6 +39,14 @@ export class RaftschedError extends Error {
     message: string,
   ) {
     super(mask(message));
+  }
+
+  /**
+   * Whether the job has succeeded, but retention or the size budget has removed its result. If the job itself is gone
+   * too, the reason is JOB_NOT_FOUND or EXECUTION_NOT_FOUND.
+   */
+  get resultRemoved(): boolean {
+    return this.reason === "RESULT_REMOVED" || this.metadata.result === "removed";
   }
 }
 

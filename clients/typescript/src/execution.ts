@@ -16,6 +16,7 @@ import {
   type ProgressReport,
   ProgressReportSchema,
   type UpstreamExecution,
+  UpstreamState,
 } from "./gen/raftsched/v1/worker_pb.js";
 import { mask } from "./masking.js";
 import { checkOptions, checkType } from "./options.js";
@@ -130,6 +131,9 @@ export class Execution {
   async upstreamResult<T>(upstream: string | bigint, decode: Decoder<T>): Promise<T> {
     const found = this.upstreams.find(({ node, jobId }) => upstream === node || upstream === jobId);
     if (!found) throw invalid("upstream", `"${upstream}" is not an upstream of this execution`);
+    if (!found.executionId && found.state === UpstreamState.SUCCEEDED) {
+      throw new RaftschedError(status.NOT_FOUND, "RESULT_REMOVED", `the upstream "${upstream}" has been removed`);
+    }
     if (!found.executionId) {
       throw new RaftschedError(status.FAILED_PRECONDITION, "NO_RESULT", `the upstream "${upstream}" has not run`);
     }

@@ -15,7 +15,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.children import Children
 from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
-from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
 from raftsched.client.flows.run import Run
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -483,7 +483,7 @@ class Context:
         """Returns the result of an upstream's handler, as bytes; empty if the handler returned nothing.
 
         `upstream` is the step name in the workflow, or the upstream's job id. Raises KeyError if it is not in
-        `upstreams`, and NoResult if it did not succeed.
+        `upstreams`, NoResult if it did not succeed, and ResultRemoved if it was removed before this job was created.
         """
         execution_id = self._upstream(upstream).execution_id
         return await self._calls.ask(partial(Client.get_result, execution_id=execution_id, linearizable=True))
@@ -504,6 +504,8 @@ class Context:
     def _upstream(self, wanted: str | int) -> Upstream:
         for found in self.upstreams:
             if wanted == (found.node if isinstance(wanted, str) else found.job_id):
+                if found.state is UpstreamState.SUCCEEDED and not found.execution_id:
+                    raise ResultRemoved(metadata={"job_id": str(found.job_id)})
                 return found
         known = ", ".join(repr(found.node or found.job_id) for found in self.upstreams) or "none"
         raise KeyError(f"{wanted!r} is not an upstream of this execution; it has: {known}")

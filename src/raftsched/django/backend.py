@@ -10,7 +10,14 @@ from django.apps import apps
 from django.core import checks
 from django.utils import timezone
 
-from raftsched.client.errors import InvalidField, JobNotFound, UnknownName
+from raftsched.client.errors import (
+    ExecutionNotFound,
+    InvalidField,
+    JobNotFound,
+    NodeTooOld,
+    UnknownName,
+)
+from raftsched.client.messages import removed
 from raftsched.client.messages.convert import job_message
 from raftsched.client.stored_jobs import unregistered_job
 from raftsched.client.tasks.sending import Outgoing
@@ -19,8 +26,9 @@ from raftsched.django import task_runs
 from raftsched.django.application import app
 from raftsched.django.task_api import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultDoesNotExist, signals
 from raftsched.django.task_jobs import JOB_SETTINGS, RaftschedTask, enqueued_result, job_name, job_spec, ready_result
-from raftsched.django.task_results import fill_from_job
+from raftsched.django.task_results import fill_from_job, fill_removed
 from raftsched.model.limits import QUEUE_MAX_LENGTH
+from raftsched.v1 import job_pb2
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -82,11 +90,24 @@ class RaftschedBackend(BaseTaskBackend):
             return _result_of(unregistered_job(deferred))
         try:
             job = app.client.get_by_name(job_name(result_id), linearizable=True)
-        except (JobNotFound, UnknownName):
-            raise TaskResultDoesNotExist(result_id) from None
-        result = _result_of(job)
-        fill_from_job(result, job)
+            result = _result_of(job)
+            fill_from_job(result, job)
+        except (JobNotFound, ExecutionNotFound, UnknownName):
+            return self._removed_result(result_id)
         return result
+
+    def _removed_result(self, result_id: str) -> TaskResult[..., Any]:
+        """Finds a removed success by its request id, which outlasts the job's name."""
+        lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
+        lookup.created_by.namespace, lookup.created_by.request_id = app.namespace, job_name(result_id)
+        try:
+            app._call(lambda client: client._call(lambda stubs: stubs.jobs.GetJob, lookup))
+        except (JobNotFound, NodeTooOld, InvalidField) as error:
+            # A node that does not know this lookup has no tombstones either.
+            if removed.has_succeeded(error) and (task := task_runs.task_of(error.metadata["handler"])):
+                fill_removed(result := ready_result(task, result_id, [], {}, self.alias, None))
+                return result
+        raise TaskResultDoesNotExist(result_id) from None
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         where = f"TASKS[{self.alias!r}]"

@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 from django.conf import settings as project
 from django.utils import timezone
 
+from raftsched.client.errors import ResultRemoved
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.values import JobSpec, RetryPolicy
 from raftsched.django.application import app
@@ -93,10 +94,22 @@ def enqueued_result(task: Task[..., Any], payload: bytes, queue: str) -> TaskRes
     return ready_result(as_sent, sent["id"], sent["args"], sent["kwargs"], backend, enqueued_at)
 
 
+class _Result(TaskResult):  # type: ignore[type-arg]
+    """Its `_return_value`, which `refresh` copies, is the class ResultRemoved if the value is no longer stored."""
+
+    __slots__ = ()
+
+    @property
+    def return_value(self) -> Any:
+        if (value := super().return_value) is ResultRemoved:
+            raise ResultRemoved
+        return value
+
+
 def ready_result(
     task: Task[P, R], result_id: str, args: Any, kwargs: Any, backend: str, enqueued_at: datetime | None
 ) -> TaskResult[P, R]:
-    return TaskResult(
+    return _Result(
         task=task,
         id=result_id,
         status=TaskResultStatus.READY,

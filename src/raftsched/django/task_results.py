@@ -44,11 +44,19 @@ def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
     if result.is_finished:
         set_fields(result, finished_at=project_time(execution.end_time))
     if execution.state is ExecutionState.SUCCEEDED:
-        set_fields(result, _return_value=json.loads(app.client.get_result(execution.id) or b"null"))
+        try:
+            set_fields(result, _return_value=json.loads(app.client.get_result(execution.id) or b"null"))
+        except errors.ResultRemoved:
+            fill_removed(result)
     elif execution.state is ExecutionState.CANCELLED:
         result.errors.append(_job_failed("The job was cancelled."))
     elif result.is_finished and not result.errors:
         result.errors.append(_job_failed(execution.error))
+
+
+def fill_removed(result: TaskResult[..., Any]) -> None:
+    """For a success whose return value is no longer stored."""
+    set_fields(result, status=TaskResultStatus.SUCCESSFUL, _return_value=errors.ResultRemoved)
 
 
 def fill_attempts(result: TaskResult[..., Any], attempts: Sequence[Attempt]) -> None:

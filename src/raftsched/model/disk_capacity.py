@@ -36,6 +36,11 @@ def largest_state(total: int) -> int:
     return max(total - 2 * default_reserve(total) - _LOG_BYTES, total // 10)
 
 
+def is_too_small(total: int, budget: int) -> bool:
+    """Whether a state of the budget's size would reach the disk's default reserve, even without any other file."""
+    return total - default_reserve(total) < budget
+
+
 def usable_bytes(free: int, reusable: int) -> int:
     """Returns the space that the node can count on: `free + reusable`, but at most four times `free`.
 

@@ -210,7 +210,7 @@ class Engine:
             self._submit_chore,
             self.clock,
             config.retention,
-            disk_bytes=lambda: self._notes.smallest_disk_bytes(self.replica.membership.voters),
+            disk_bytes=lambda: self._notes.median_disk_bytes(self.replica.membership.voters),
         )
         self._bulk_loop = BulkLoop(
             self.machine,

@@ -4,7 +4,7 @@ A report carries the node's applied index, digest, clock, disk space, and the nu
 take. It is piggybacked on a Raft message where possible.
 """
 
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Collection, Iterable, Set
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -188,9 +188,10 @@ class PeerNotes:
         if report.is_overloaded:
             self._overloaded_s = now_s
 
-    def smallest_disk_bytes(self, members: Iterable[int]) -> int:
-        """Returns the size of the smallest disk that any of these members has reported, or 0."""
-        return min((self.disks[member].disk_bytes for member in members if member in self.disks), default=0)
+    def median_disk_bytes(self, voters: Collection[int]) -> int:
+        """Returns the size that a majority of the disks is known not to exceed, or 0. So no minority lowers it."""
+        sizes = sorted(self.disks[voter].disk_bytes for voter in voters if voter in self.disks)
+        return sizes[len(voters) // 2] if len(sizes) > len(voters) // 2 else 0
 
     def note_own_load(self, worker_delay_ms: int, now_s: float, *, is_overloaded: bool) -> None:
         own = self._notes[self._node_id]

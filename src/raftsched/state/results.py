@@ -255,6 +255,7 @@ class Evicted(NamedTuple):
     removed: int
     is_exhausted: bool
     done: bool
+    removed_bytes: int = 0
 
 
 class KeyClaimed(NamedTuple):

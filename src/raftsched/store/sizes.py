@@ -10,12 +10,14 @@ def table_bytes(view: View, *tables: Table) -> int:
 
 
 def part_bytes(view: View) -> dict[Part, int]:
-    """Returns the size of each part, in order. The change feed and the queues' history are bounded, and in no part."""
+    """Returns the size of each part, in order. Events, queue history and tombstones are bounded, and in none."""
     tables = view.tables
     others = {
         Part.REQUEST_IDS: table_bytes(view, tables.idempotency),
         Part.DEDUP_KEYS: table_bytes(view, tables.dedup),
         Part.AUDIT: table_bytes(view, tables.audit, tables.audit_creates, tables.audit_links),
     }
-    rest = view.used_bytes - sum(others.values()) - table_bytes(view, tables.feed, tables.queue_history)
+    rest = (
+        view.used_bytes - sum(others.values()) - table_bytes(view, tables.feed, tables.queue_history, tables.tombstones)
+    )
     return {Part.JOBS: rest} | others

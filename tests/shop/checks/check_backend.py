@@ -10,7 +10,16 @@ from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 from django.utils import timezone
 
-from raftsched.client import InvalidField, JobFailed, PermanentError, RetryPolicy, StopReason, current_context
+from raftsched.client import (
+    InvalidField,
+    JobFailed,
+    PermanentError,
+    ResultRemoved,
+    Retention,
+    RetryPolicy,
+    StopReason,
+    current_context,
+)
 from raftsched.django import app, outbox
 from raftsched.django.backend import RaftschedBackend
 from raftsched.django.task_api import InvalidTask, TaskResultDoesNotExist, signals, task_backends
@@ -194,6 +203,16 @@ class Backend(TransactionTestCase):
             sent = add.enqueue(1)
             with pytest.warns(RuntimeWarning, match=r"tasks\.add ran in the queue .*RAFTSCHED\['QUEUES'\]"):
                 assert self.finished(sent).status == "SUCCESSFUL"
+
+    def test_a_removed_success_stays_successful(self):
+        sent = add.enqueue(1)
+        (job,) = self.cluster.jobs(add.module_path)
+        self.cluster.client.update(job.id, retention=Retention(max_age=timedelta(seconds=1)))
+        self.cluster.advance(60)
+        sent.refresh()
+        assert sent.status == "SUCCESSFUL"
+        with pytest.raises(ResultRemoved):
+            _ = sent.return_value
 
     def test_an_unknown_id_does_not_exist(self):
         for result_id in ("0" * 32, "", "123", 123, "\0" * 500):

@@ -15,6 +15,7 @@ from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook
 from raftsched.model.alerts import kind_name
 from raftsched.node.alerts.alarm_watch import MAX_EXPIRING_GRANTS, MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
+from raftsched.node.reports import PeerNotes
 from raftsched.pki.pem import UnusableFile
 from raftsched.v1 import limit_pb2
 from raftsched.v1.access_pb2 import Grant
@@ -77,6 +78,17 @@ def test_lasting_storage_problems_raise_alarms_that_outlive_a_change_of_leader(n
     assert watch_for(node, filling, 300) == ["1 DISK_FILLING ", "2 SIZE_BUDGET "]
     assert len(watch_for(node, replace(LEADER, node_id=2, leader_id=2), 59)) == 2
     assert watch_for(node, LEADER, 60) == []
+
+
+def test_one_small_disk_raises_an_alarm_and_does_not_lower_the_budget(node: Node) -> None:
+    notes, sizes = PeerNotes(1, "", 0.0), []
+    for number, gibibytes in ((3, 1), (1, 10), (2, 10)):
+        notes.disks[number] = DiskOutlook(disk_bytes=gibibytes << 30)
+        sizes.append(notes.median_disk_bytes([1, 2, 3]) >> 30)
+    assert sizes == [0, 10, 10]
+    peers = tuple(replace(peer, disk=notes.disks[peer.node_id]) for peer in PEERS)
+    view = replace(LEADER, peers=peers, budget=BudgetStatus(budget_bytes=5 << 30))
+    assert watch_for(node, view, 1) == ["1 SIZE_BUDGET 3"]
 
 
 def test_a_file_that_stays_unusable_raises_an_alarm_that_names_it(node: Node) -> None:

@@ -176,9 +176,8 @@ class _RequestCheck:
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Maps each referenced resource, as (kind, id or name), to whether the call can cause its jobs to run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
-        # The field path of each upstream id, which is added to a JOB_NOT_FOUND error about that id. A create that fails
-        # with JOB_NOT_FOUND and no field path means something else: that the request is a retry, and that the job which
-        # it created has been removed since.
+        # The field path of each upstream id, which is added to a JOB_NOT_FOUND error about that id. Without one, the
+        # outbox would take the error for the response of a node before 0.6.0 to a retry whose job has been removed.
         self._upstream_fields: dict[int, str] = {}
         # How the narrowing has changed the request's meaning, or "".
         self.change = ""
@@ -304,7 +303,8 @@ class _RequestCheck:
             profiles = kind.profiles(view, key)
             if not profiles and not is_current:
                 return False
-            self._check_namespaces(view, kind, key, [profile.namespace for profile in profiles])
+            namespaces = [profile.namespace for profile in profiles] or kind.namespaces_of_removed(view, key)
+            self._check_namespaces(view, kind, key, namespaces)
             for profile in profiles if runs else ():
                 check_queue(self._grant, profile.queue)
         started = (job for (kind, key), runs in self.subjects.items() if runs for job in kind.jobs(view, key))

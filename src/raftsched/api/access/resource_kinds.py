@@ -19,6 +19,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
+from raftsched.store.records import tombstones
 from raftsched.v1 import apply_pb2, bulk_pb2
 
 
@@ -36,6 +37,12 @@ class Kind:
     newest: Callable[[View], int] = lambda _view: 0
     # Returns the resource's jobs, so that the queues of their downstream jobs can be checked too.
     jobs: Callable[[View, Any], Iterable[int]] = lambda _view, _key: ()
+    # The kind of tombstone that a removed success leaves, if any.
+    tombstone: bytes = b""
+
+    def namespaces_of_removed(self, view: View, key: Any) -> list[str]:
+        found = tombstones.find(view, self.tombstone, key) if self.tombstone else None
+        return [found.namespace] if found else []
 
 
 def _job_profiles(view: View, jobs: Iterable[int]) -> list[Profile]:
@@ -115,12 +122,14 @@ JOB = Kind(
     lambda job: errors.JobNotFound(job_id=str(job)),
     lambda view: view.state().jobs,
     lambda _view, job: [job],
+    tombstones.JOB,
 )
 EXECUTION = Kind(
     _execution_profiles,
     lambda execution: errors.ExecutionNotFound(execution_id=str(execution)),
     lambda view: view.state().executions,
     _job_of_execution,
+    tombstones.EXECUTION,
 )
 # An execution in a call from its own handler. Its worker needs only the queue from which it was leased.
 LEASED_EXECUTION = Kind(

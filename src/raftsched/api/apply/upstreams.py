@@ -17,6 +17,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.store.jobs.dependency_rows import Wait
+from raftsched.store.records import tombstones
 from raftsched.v1 import apply_pb2, job_pb2
 
 
@@ -85,7 +86,8 @@ def require_existing(upstreams: Upstreams, ctx: PlanContext) -> None:
     ran. Raises InvalidField if an upstream is an error step.
     """
     for place, upstream in enumerate(upstreams.job.dependencies.job_ids):
-        if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ctx, upstream):
+        has_run = upstream in upstreams.removed or tombstones.find(ctx.view, tombstones.JOB, upstream)
+        if upstream not in upstreams.coming and not has_run and not _exists(ctx, upstream):
             raise JobNotFound(field=f"dependencies.job_ids[{place}]", job_id=str(upstream))
         if upstream in upstreams.coming:
             check_upstream_rule(ctx.planned[upstreams.coming[upstream]].rule, "dependencies")

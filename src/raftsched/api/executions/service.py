@@ -48,6 +48,7 @@ from raftsched.state.results import CancelNeedsWorker, Replayed, Retried
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2, execution_pb2_grpc
 
 
@@ -68,7 +69,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         with self._core.store.read() as view:
             record = get_execution(view, request.id)
             if record is None:
-                raise ExecutionNotFound(execution_id=str(request.id))
+                raise tombstones.execution_not_found(view, request.id)
             execution = self._with_wait_reason(view, record)
             for attempt in attempts_of(view, record):
                 execution.attempts.append(attempt_message(attempt, output_of(view, record.id, attempt.token)))
@@ -185,11 +186,18 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             once=once(request, "execution", request.id),
         )
         record = await self._cancelling.run(self._cancel(cancel, context))
-        if record is None:
-            raise ExecutionNotFound(execution_id=str(request.id))
         return execution_pb2.CancelExecutionResponse(
-            execution=execution_message(record), index=self._gate.response_index
+            execution=self._changed(request.id, record), index=self._gate.response_index
         )
+
+    def _changed(self, execution: int, record: ExecutionRecord | None) -> execution_pb2.Execution:
+        """Describes the execution of an accepted request. If that was a repeat, it may have been removed."""
+        if record is not None:
+            return execution_message(record)
+        with self._core.store.read() as view:
+            if not tombstones.find(view, tombstones.EXECUTION, execution):
+                raise ExecutionNotFound(execution_id=str(execution))
+        return execution_pb2.Execution(id=execution, state=execution_pb2.EXECUTION_STATE_SUCCEEDED)
 
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
         """Cancels an execution, and returns it afterwards, or None if it no longer exists.
@@ -218,10 +226,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         command = command_pb2.Command(retry_now=command_pb2.RetryNow(execution=request.id, key=_checked_key(request)))
         await require_level(levels.RETRY_NOW, self._gate, context)
         _, record = await self._gate.submit_and_read(command, lambda view, _: get_execution(view, request.id), context)
-        if record is None:
-            raise ExecutionNotFound(execution_id=str(request.id))
         return execution_pb2.RetryExecutionResponse(
-            execution=execution_message(record), index=self._gate.response_index
+            execution=self._changed(request.id, record), index=self._gate.response_index
         )
 
     async def RetryJob(

@@ -29,6 +29,7 @@ from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import JobRecord, get_job, jobs_of_name
 from raftsched.store import id_columns
 from raftsched.store.environment import View
+from raftsched.store.records import tombstones
 from raftsched.v1 import explain_pb2_grpc, job_pb2
 from raftsched.v1.explain_pb2 import ExplainRequest, ExplainResponse, Explanation
 
@@ -97,6 +98,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
 
             if request.HasField("queue"):
                 return _with_subject(explain_queue(context_for(None), request.queue), 0, request.queue)
+            if removed := _removed_success(view, request):
+                return [removed]
             if request.HasField("execution_id"):
                 record = get_execution(view, request.execution_id)
                 if record is None:
@@ -124,6 +127,15 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 for one in _with_subject(explain_period(ctx, one_job, period), one_job.id, one_job.profile.queue)
             ]
             return [one for one in found if not (recorded and reason_of(one) == "NOT_CREATED_YET")]
+
+
+def _removed_success(view: View, request: ExplainRequest) -> Explanation | None:
+    job, execution = request.job_id, request.execution_id
+    if not tombstones.find(view, tombstones.JOB if job else tombstones.EXECUTION, job or execution):
+        return None
+    subject = f"job {job}" if job else f"execution {execution}"
+    summary = f"{subject} succeeded, and retention or the size budget has since removed its record"
+    return make_explanation("SUCCEEDED", summary, job_id=job, execution_id=execution)
 
 
 def _predecessors(view: View, request: ExplainRequest, job: JobRecord) -> list[JobRecord]:

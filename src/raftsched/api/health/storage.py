@@ -6,10 +6,12 @@ from raftsched.api.health.problems import problem
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook
+from raftsched.model.disk_capacity import is_too_small
 from raftsched.model.durations import format_duration
 from raftsched.model.growth import Part
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
 from raftsched.model.phrases import counted, listed, rough_size
+from raftsched.model.size_budget import STAGES
 from raftsched.store.environment import View
 from raftsched.store.meta import eviction_rows
 from raftsched.store.sizes import part_bytes, table_bytes
@@ -24,14 +26,23 @@ _NO_FIT = (
 def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage, list[HealthProblem]]:
     budget = known.budget
     disks = {peer.node_id: peer.disk for peer in known.peers if peer.disk and not peer.is_silent}
-    until_ms = eviction_rows.progress(view).evicted_until_ms
+    until_ms = eviction_rows.evicted_until_ms(view)
     is_shortened = until_ms > 0 and not 0 < budget.max_age_ms <= now_ms - until_ms
     limit = f"a size budget of {rough_size(budget.budget_bytes)}" if budget.budget_bytes else "no size budget"
     sentences, problems = [f"The state takes {rough_size(view.used_bytes)}, and has {limit}."], []
     if is_shortened:
-        sentences.append(f"The budget has shortened the history of successes to {_about(now_ms - until_ms)}.")
-    if budget.is_unmet:
+        sentences.append(_shortened(view, now_ms))
+    if budget.is_unmet and (budget.is_exhausted or not budget.warning):
         problems.append(_unmet_budget(budget, view))
+    elif budget.warning:
+        next_step = "To keep them, raise `max_size` under `[retention]`."
+        problems.append(problem("SIZE_BUDGET", budget.warning, next_step, severe=False))
+    for node, disk in disks.items():
+        if is_too_small(disk.disk_bytes, budget.budget_bytes):
+            summary = f"The disk of node {node} has {rough_size(disk.disk_bytes)}, too little for {limit}."
+            problems.append(
+                problem("SIZE_BUDGET", summary, "Enlarge it, or lower `max_size`.", node=node, severe=False)
+            )
     if disks:
         capacity, node = min((disk.state_bytes + disk.room_bytes, node) for node, disk in disks.items())
         if capacity < budget.budget_bytes:
@@ -50,6 +61,14 @@ def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage
         disks=[_forecast(node, disk, now_ms) for node, disk in sorted(disks.items())],
     )
     return storage, problems
+
+
+def _shortened(view: View, now_ms: int) -> str:
+    records_ms = eviction_rows.evicted_until_ms(view, [one for one in STAGES if not one.large_only])
+    lengths = [f"of successes to {_about(now_ms - records_ms)}"] if records_ms else []
+    if (large_ms := eviction_rows.evicted_until_ms(view)) > records_ms:
+        lengths.append(f"of large payloads and results to {_about(now_ms - large_ms)}")
+    return f"The budget has shortened the history {', and '.join(lengths)}."
 
 
 def _urgency(disk: DiskOutlook) -> tuple[bool, float]:

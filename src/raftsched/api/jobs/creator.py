@@ -22,6 +22,7 @@ from raftsched.api.jobs.equivalent_retries import describes_jobs
 from raftsched.api.jobs.lifecycle import single_job_field
 from raftsched.api.jobs.messages import fill_job, job_message
 from raftsched.api.jobs.names import resolve_upstreams
+from raftsched.api.jobs.removed import removed_job
 from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created
 from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.inputs.job_keys import batch_cost
@@ -31,7 +32,6 @@ from raftsched.model import levels
 from raftsched.model.errors import (
     IdempotencyConflict,
     InvalidField,
-    JobNotFound,
     NodeTooOld,
     RaftschedError,
 )
@@ -161,11 +161,11 @@ class Creator:
             with self._core.store.read() as view:
                 result, job = repeated, read_created(view, repeated)
         assert isinstance(result, JobsCreated)
-        if job is None and (result.existed or not send.id_only):
-            message = "The job of this request was created, and has been removed since."
-            return JobNotFound(message, job_id=str(result.job_ids[0]))
-        if job is None or send.id_only:
+        if send.id_only:
             response.job.id = result.job_ids[0]
+        elif job is None:
+            with self._core.store.read() as view:
+                response.job.CopyFrom(removed_job(view, result.job_ids[0]))
         else:
             fill_job(response.job, job)
         response.existed, response.merged, response.index = (

@@ -13,6 +13,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import job_message, listed_job, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.new_schedules import future_or_now_ms
+from raftsched.api.jobs.removed import removed_success
 from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
@@ -25,6 +26,7 @@ from raftsched.state.queries.jobs import AnyJob, get_job, get_listed_job, get_wh
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.environment import View
+from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2
 
 # An update is a read-modify-write. If the job changes in between, the update is repeated, up to this many times. A
@@ -62,9 +64,13 @@ class JobLifecycle:
             # node.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
-                record = require_job(get_whole_job(view, request.job.id), job_id=str(request.job.id))
-                stored = job_message(record)
                 is_repeated = request_once is not None and was_applied(view, request_once)
+                if (record := get_whole_job(view, request.job.id)) is None:
+                    if not is_repeated:
+                        raise tombstones.job_not_found(view, request.job.id)
+                    job = removed_success(view, request.job.id)
+                    return job_pb2.UpdateJobResponse(job=job, index=self._gate.response_index)
+                stored = job_message(record)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
@@ -158,7 +164,10 @@ class JobLifecycle:
         except RaftschedError as error:
             error.field = single_job_field(error.field)
             raise
-        return listed_job(require_job(record, job_id=str(job_id)))
+        if record is not None:
+            return listed_job(record)
+        with self._core.store.read() as view:
+            return removed_success(view, job_id)
 
 
 def require_job(record: AnyJob | None, **key: str) -> AnyJob:

@@ -222,8 +222,8 @@ def _read_each(command: command_pb2.Command, id_only: Sequence[bool], view: View
 def read_created(view: View, result: Result, *, id_only: bool = False) -> ListedJob | None:
     """Returns the job that a one-job command, or an earlier one with its request id, created or was merged into.
 
-    With `id_only`, only the job of a retry is read, since a retry fails if its job has been removed.
+    Returns None with `id_only`, and if the job has been removed.
     """
-    if not isinstance(result, JobsCreated) or (id_only and not result.existed):
+    if not isinstance(result, JobsCreated) or id_only:
         return None
     return (get_listed_job if result.existed or any(result.merged) else get_job_as_created)(view, result.job_ids[0])

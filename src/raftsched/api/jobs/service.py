@@ -36,6 +36,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (
     InvalidField,
+    JobNotFound,
     JobRunning,
     RaftschedError,
 )
@@ -49,6 +50,7 @@ from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import predecessors
+from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
@@ -237,7 +239,10 @@ def _refuse(
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> WholeJob:
     if request.HasField("created_by"):
         namespace, request_id = request.created_by.namespace or DEFAULT_NAME, request.created_by.request_id
-        first = idempotency_keys.first_job(view, namespace, request_id)
-        return require_job(get_whole_job(view, first) if first else None, request_id=request_id)
-    job_id = request.id or id_of(view, request.name.namespace, request.name.name)
-    return require_job(get_whole_job(view, job_id), job_id=str(job_id))
+        if not (job_id := idempotency_keys.first_job(view, namespace, request_id)):
+            raise JobNotFound(request_id=request_id)
+    else:
+        job_id = request.id or id_of(view, request.name.namespace, request.name.name)
+    if (record := get_whole_job(view, job_id)) is None:
+        raise tombstones.job_not_found(view, job_id)
+    return record

@@ -62,7 +62,7 @@ SETTINGS_WITHOUT_OPTION = {
         "How many finished executions each job without its own retention keeps; 0 means no limit.", "0"
     ),
     "retention.max_size": SettingHelp(
-        'The size of the state above which the oldest successes are removed early: "20GiB", or "50%" of the smallest '
+        'The size of the state above which the oldest successes are removed early: "20GiB", or "50%" of the median '
         'disk; "0%" means no budget. Without this setting, the budget that the cluster was created with applies.'
     ),
     "retention.initial_max_size": SettingHelp(

@@ -10,7 +10,14 @@ from typing import Any, Protocol
 
 from raftsched.client.calls.long_polls import Key, LongPolls, current_scope
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, WaitTimeout
+from raftsched.client.errors import (
+    ExecutionNotFound,
+    InvalidField,
+    JobFailed,
+    JobNotFound,
+    WaitTimeout,
+)
+from raftsched.client.messages import removed
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
@@ -49,7 +56,8 @@ class WaitCalls(ClientPart):
         """Waits through all retries until the job has succeeded, and returns its handler's result.
 
         Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
-        is a TimeoutError, after `timeout`; the job itself continues. Raises JobNotFound.
+        is a TimeoutError, after `timeout`; the job itself continues. Raises JobNotFound, or its subclass
+        ResultRemoved if the job has succeeded and its result is no longer stored.
 
         The wait is a long poll, which continues on another node if its node fails. A node that hangs delays the result
         by up to 23 s. A node serves 10,000 waiting calls with 200,000 ids; beyond that, the client polls every second.
@@ -112,6 +120,8 @@ async def wait_encoded_result(
                 result = await watch.follow(outcome)
     except TimeoutError:
         raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
+    except (JobNotFound, ExecutionNotFound) as error:
+        return removed.result_from(error)
     return result
 
 

@@ -6,7 +6,8 @@ from functools import partial
 from typing import Any
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.messages import convert
+from raftsched.client.errors import ExecutionNotFound
+from raftsched.client.messages import convert, removed
 from raftsched.client.messages.fields import build, member_name, set_time, time_value, within
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import decoder_of, with_encoding
@@ -189,5 +190,8 @@ class WorkflowCalls(ClientPart):
 
     async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
         request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
-        response = await self._call(lambda stubs: stubs.executions.GetResult, request)
+        try:
+            response = await self._call(lambda stubs: stubs.executions.GetResult, request)
+        except ExecutionNotFound as error:
+            return removed.result_from(error)
         return with_encoding(response.result, response.encoding)

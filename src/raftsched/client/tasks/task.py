@@ -11,8 +11,15 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeV
 from raftsched.client.async_client import Client
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
-from raftsched.client.errors import ExecutionFinished, InvalidField, JobNotFound, JobRunning
-from raftsched.client.messages import convert
+from raftsched.client.errors import (
+    ExecutionFinished,
+    InvalidField,
+    JobFinished,
+    JobNotFound,
+    JobRunning,
+)
+from raftsched.client.messages import convert, removed
+from raftsched.client.messages.convert import job_value
 from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.fields import require
 from raftsched.client.messages.task_payloads import known_tasks
@@ -22,6 +29,7 @@ from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import KeySettings, SendSettings, TaskSettings, require_known
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
 from raftsched.client.values import Job, JobSpec, JobState
+from raftsched.v1 import job_pb2
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -264,7 +272,8 @@ class Sent(Generic[R_co]):
     def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Waits through all retries for the function's return value. `timeout` is in seconds, and None means no limit.
 
-        Raises JobFailed if the job ends without a result, and WaitTimeout after `timeout`.
+        Raises JobFailed if the job ends without a result, and WaitTimeout after `timeout`. Raises ResultRemoved if the
+        job has succeeded, but its return value is no longer stored.
         """
         return self._task.decode_result(self._outgoing.origin._call(self._waiting(timeout)))
 
@@ -308,7 +317,12 @@ class Sent(Generic[R_co]):
         return await self._task._asignal(self._signal(name, value))
 
     async def _job(self, client: Client) -> Job:
-        return await _OneTasksClient(client, self._task.name).get(self.job_id, linearizable=True)
+        try:
+            return await _OneTasksClient(client, self._task.name).get(self.job_id, linearizable=True)
+        except JobNotFound as error:
+            if not removed.has_succeeded(error):
+                raise
+        return job_value(job_pb2.Job(id=self.job_id, state=job_pb2.JOB_STATE_SUCCEEDED))
 
     async def _progress(self, client: Client) -> Progress | None:
         execution_id = (await self._job(client)).last_execution_id
@@ -320,6 +334,10 @@ class Sent(Generic[R_co]):
             return
         try:
             await client.cancel(job.id)
+        except JobNotFound:
+            if job.state is JobState.SUCCEEDED:
+                raise JobFinished(metadata={"job_id": str(job.id)}) from None
+            raise
         except JobRunning:
             job = await self._job(client)
             if job.state in _RUNS_AGAIN or job.last_execution_id is None:
@@ -350,10 +368,14 @@ class _OneTasksClient:
         return getattr(self._client, name)
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
-        job = await self._client.get(job_id, linearizable=linearizable)
-        if job.handler != self._handler:
-            raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
-        return job
+        try:
+            job = await self._client.get(job_id, linearizable=linearizable)
+            if job.handler == self._handler:
+                return job
+        except JobNotFound as error:
+            if not removed.has_succeeded(error) or removed.is_of_handler(error, self._handler):
+                raise
+        raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
 
 
 def handle_parts(sent: Sent[Any]) -> tuple[int | None, str, bool]:

@@ -12,6 +12,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model import levels, limits
 from raftsched.model.alerts import Subject, ms_of, subject_of
+from raftsched.model.disk_capacity import is_too_small
 from raftsched.model.durations import format_duration
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.credentials.expiry import CertificateExpiry
@@ -39,6 +40,7 @@ RAISE_AFTER_S: dict[int, float] = {
 RESOLVE_AFTER_S = 3.0
 # A new leader needs longer to find these conditions again, since it must first watch the size budget for a while.
 _RESOLVE_LATER_S: dict[int, float] = {alert_pb2.ALERT_KIND_DISK_FILLING: 60.0, alert_pb2.ALERT_KIND_SIZE_BUDGET: 60.0}
+_UNMET_BUDGET = "The state stays larger than its size budget."
 _OWN_KINDS = (
     alert_pb2.ALERT_KIND_DISK_FULL,
     alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING,
@@ -87,9 +89,13 @@ class AlarmWatch:
         ]
         self._differs_since_s = {one: self._differs_since_s.get(one, now_s) for one in differences}
         for (subject, is_present), since_s in self._differs_since_s.items():
-            if is_present and now_s - since_s >= RAISE_AFTER_S.get(subject.kind, 0.0):
+            if is_present and now_s - since_s >= _raise_after_s(present[subject]):
                 report.raised.append(present[subject])
             elif not is_present and now_s - since_s >= _RESOLVE_LATER_S.get(subject.kind, RESOLVE_AFTER_S):
+                report.resolved.append(alarms[subject].id)
+        # Eviction waits for an alarm with its warning, so one with another text makes way.
+        for subject, alarm in present.items():
+            if alarm.message == view.budget.warning != alarms.get(subject, alarm).message:
                 report.resolved.append(alarms[subject].id)
 
     def _node_alarms(self, view: ClusterView, now_ms: int) -> Iterator[Alert]:
@@ -132,8 +138,12 @@ class AlarmWatch:
             return
         if any(peer.disk and peer.disk.is_urgent and not peer.is_silent for peer in view.peers):
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FILLING, message="The state's growth will soon fill a disk.")
-        if view.budget.is_unmet:
-            yield Alert(kind=alert_pb2.ALERT_KIND_SIZE_BUDGET, message="The state stays larger than its size budget.")
+        if view.budget.warning or view.budget.is_unmet:
+            yield Alert(kind=alert_pb2.ALERT_KIND_SIZE_BUDGET, message=view.budget.warning or _UNMET_BUDGET)
+        for peer in view.peers:
+            if peer.disk and is_too_small(peer.disk.disk_bytes, view.budget.budget_bytes):
+                message = f"The disk of node {peer.node_id} is too small for the size budget."
+                yield Alert(kind=alert_pb2.ALERT_KIND_SIZE_BUDGET, node=peer.node_id, message=message)
 
     def _open_breakers(self) -> Iterator[Alert]:
         for scope, name, _ in tripped_circuits(self._machine.view(), self._machine.queues.limits, is_open=True):
@@ -202,6 +212,11 @@ class AlarmWatch:
                 f" (ready: {stats.ready:,}, workers: {stats.workers:,})."
             )
             yield Alert(kind=alert_pb2.ALERT_KIND_QUEUE_STALLED, queue=name, message=message)
+
+
+def _raise_after_s(alarm: Alert) -> float:
+    is_warning = alarm.kind == alert_pb2.ALERT_KIND_SIZE_BUDGET and alarm.message != _UNMET_BUDGET
+    return 0.0 if is_warning else RAISE_AFTER_S.get(alarm.kind, 0.0)
 
 
 def _is_responsible_for(view: ClusterView, subject: Subject) -> bool:

@@ -28,6 +28,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import families
 from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
+from raftsched.store.records import tombstones
 from raftsched.v1 import worker_pb2
 
 # The most executions, and the most ranges of skipped ticks, that one slice removes for one job.
@@ -61,6 +62,8 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob, defe
     if job_row is None:
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
+        if tombstones.find(context.writer, tombstones.JOB, command.job):
+            tombstones.put(context.writer, tombstones.JOB, {command.job: b""}, context.now_ms)
         return JobChanged(command.job)
     cancelling.check_deletable(context, command.job)
     cancellable = find_cancellable(context, packed_job, job_row)

@@ -27,6 +27,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import beyond_gap, count_removed
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys, sweep_rows
+from raftsched.store.records import tombstones
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing
 
 # The largest budget, in rows. More would delay the commands behind this one in the log.
@@ -47,6 +48,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed += old_events.forget_old(context, command.event_age_ms, limit)
     removed += _remove_full_buckets(context, limit)
     _remove_idle_circuits(context, limit)
+    tombstones.forget_old(context.writer, context.now_ms, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
@@ -65,7 +67,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
         return True
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
         return True
-    if old_events.has_old(context, settings.event_age_ms, now_ms):
+    if old_events.has_old(context, settings.event_age_ms, now_ms) or tombstones.has_old(context.writer, now_ms):
         return True
     if any(buckets.has_full(now_ms) for buckets in context.limits.buckets) or context.limits.circuits.expired(now_ms):
         return True

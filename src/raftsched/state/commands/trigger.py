@@ -34,8 +34,9 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise InvalidField(f"is larger than {max_bytes} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
-    packed_job, job_row = job_lookup.find(context, command.job)
-    remembered = keys.trigger(packed_job, command.key)
+    if context.level < levels.TOMBSTONES:
+        job_lookup.find(context, command.job)
+    remembered = keys.trigger(keys.pack_id(command.job), command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
     fingerprint = _fingerprint(context, command)
     if known is not None:
@@ -43,6 +44,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         if before != fingerprint:
             raise IdempotencyConflict(field="request_id", job=str(command.job), execution=str(execution))
         return Triggered(execution, scheduled_for_ms, skipped=bool(skipped))
+    packed_job, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES:
         raise JobStateForbids(
             "a job that is cancelled or waits for upstream jobs cannot be triggered", job=str(command.job)

@@ -130,6 +130,8 @@ def _decode(level: int, data: bytes) -> Command:
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():
         if put.circuit_breaker:
             put.circuit_breaker = False
+    if level < levels.STAGED_EVICTION and command.HasField("evict"):
+        command.evict.large_only = command.evict.spares_own_retention = False
     if level < levels.FIRING_CREATES:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:

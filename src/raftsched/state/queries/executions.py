@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import ExecutionNotFound, NoResult
+from raftsched.model.errors import NoResult, ResultRemoved
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of, parent_of
@@ -16,9 +16,10 @@ from raftsched.store.executions import attempt_rows, families, shared_attempts, 
 from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
-from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
 from raftsched.store.jobs import job_table, key_rows, movable_payloads
 from raftsched.store.jobs.step_names import StepName, step_name
+from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
 
 # In these states the newest attempt has no row of its own, and is derived from the execution's row with this outcome.
@@ -98,10 +99,10 @@ def last_progress(view: View, execution: int) -> ProgressRow | None:
 
 
 def get_result(view: View, execution: int) -> tuple[bytes, int]:
-    """Returns the result of the execution's handler, and its ResultEncoding. Raises ExecutionNotFound or NoResult."""
+    """Returns the handler's result, and its ResultEncoding. Raises ExecutionNotFound, NoResult or ResultRemoved."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     if execution_row is None:
-        raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
+        raise tombstones.execution_not_found(view, execution, "execution_id")
     status = ExecutionState(execution_row[rows.EXECUTION_STATUS])
     if status is not ExecutionState.SUCCEEDED:
         raise NoResult(
@@ -110,6 +111,9 @@ def get_result(view: View, execution: int) -> tuple[bytes, int]:
             execution_id=str(execution),
         )
     stored = ExecutionReader(view).result(keys.pack_id(execution))
+    if stored == REMOVED_RESULT:
+        message = f"Execution {execution} succeeded, but the size budget has removed its result."
+        raise ResultRemoved(message, execution_id=str(execution), state="SUCCEEDED", result="removed")
     return stored[1:], int.from_bytes(stored[:1])
 
 

@@ -7,8 +7,9 @@ from raftsched.state.queries.jobs import job_record
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
 from raftsched.store.jobs import job_table
+from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
 
 _ENDS = (None, ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
@@ -42,6 +43,12 @@ class OutcomeReader:
         """Describes an execution or, if that is 0, a job that will never have one."""
         status = self._executions.status(execution) if execution else None
         stored = self._executions.result(keys.pack_id(execution)) if status == ExecutionState.SUCCEEDED else b""
+        subject = (tombstones.EXECUTION, execution) if execution else (tombstones.JOB, job)
+        if status is None and (tombstone := tombstones.find(self._view, *subject)):
+            status, stored = ExecutionState.SUCCEEDED, REMOVED_RESULT if tombstone.had_result else b""
+        if stored == REMOVED_RESULT:
+            # With `succeeded`, an SDK would take the empty result for the handler's.
+            return execution_pb2.AwaitedResult(job_id=job, execution_id=execution, ended=True, result_removed=True)
         return execution_pb2.AwaitedResult(
             job_id=job,
             execution_id=execution,

@@ -28,6 +28,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import queued_dependency_work, workflow_size
 from raftsched.store.jobs.dependency_rows import Instance, InstanceState, Wait, WorkKind
+from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
 from raftsched.v1 import workflow_pb2 as states
 
@@ -80,7 +81,7 @@ class Cell:
     state: states.RunState
     execution: ExecutionRecord | None = None
     skip_reason: int = 0
-    # Whether the step must have succeeded although its record is gone, because a downstream that requires it started.
+    # Whether the step has succeeded although its record is gone: it has a tombstone, or a downstream required that.
     has_succeeded: bool = False
 
     @classmethod
@@ -213,6 +214,8 @@ class Graph:
                 return Cell.of(execution)
             if node.row.state == rows.JOB_BLOCKED_PAUSED and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
+        elif tombstones.find(self.view, tombstones.JOB, node.job):
+            return Cell(states.RUN_STATE_NO_RECORD, has_succeeded=True)
         return _unfired(node)
 
     def _run(self, time_ms: int, cells: list[Cell | None], queued: "_QueuedOutcomes") -> Run:
@@ -286,7 +289,7 @@ class Graph:
 
     def _infer_successes(self, cells: list[Cell]) -> list[Cell]:
         """Sets `has_succeeded` on each step without a record whose success a started downstream required."""
-        started = [position for position, cell in enumerate(cells) if cell.execution]
+        started = [position for position, cell in enumerate(cells) if cell.execution or cell.has_succeeded]
         while started:
             node = self.nodes[started.pop()]
             for upstream in node.upstreams if node.wait and node.wait.rule == Rule.ALL_SUCCESS else ():

@@ -191,7 +191,7 @@ class BlockWriter(BlockReader):
             values.delete(self._writer, [block.errors_reference])
 
     def delete_results(self, ids: Ints) -> None:
-        """Deletes the results that these executions have apart. The executions must be deleted next."""
+        """Deletes the results that these executions have apart. The executions must be deleted or replaced next."""
         if not self._writer.has_rows(self._writer.tables.execution_values):
             return
         references = []

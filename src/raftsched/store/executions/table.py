@@ -22,6 +22,8 @@ from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
+# Replaces a stored result that the size budget has removed. No ResultEncoding has this number. From level 6 on.
+REMOVED_RESULT = b"\xff"
 
 
 class ExecutionReader:
@@ -110,6 +112,18 @@ class ExecutionReader:
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.result(pointer >> STATUS_BITS, execution_key)
         return self.earlier.result(execution_key)
+
+    def results_or_references(self, ids: Ints) -> dict[int, bytes]:
+        """Returns the stored results of these existing executions, with a Reference for each that lies apart."""
+        found: dict[int, bytes] = {}
+        for number, at in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS):
+            wanted = ids[at].tolist()
+            if number and len(wanted) >= FEW:
+                results = self._blocks.results(number, block := self._blocks.get(number))
+                found.update(zip(wanted, map(results.__getitem__, block.positions(ids[at]).tolist()), strict=True))
+            else:
+                found.update({one: self._result_or_reference(keys.pack_id(one)) for one in wanted})
+        return found
 
     def result_bytes(self, execution_key: bytes) -> int:
         """Returns the size of the stored result, without reading it."""

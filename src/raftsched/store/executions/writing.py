@@ -12,7 +12,7 @@ from raftsched.store.executions.block_table import BlockWriter
 from raftsched.store.executions.cache import ExecutionCache
 from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
 from raftsched.store.executions.repacking import Repacker
-from raftsched.store.executions.table import ExecutionReader, count_removed, in_order
+from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader, count_removed, in_order
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -186,6 +186,13 @@ class Executions(ExecutionReader):
         self._remove(execution_keys)
         removed = count_removed(self._writer) + len(execution_keys)
         self._writer.put(self._writer.tables.meta, meta_keys.META_REMOVED, keys.pack_id(removed))
+
+    def remove_results(self, ids: Ints) -> None:
+        """Replaces the results of these successes by REMOVED_RESULT."""
+        self.flush()
+        batch = self.read(ids)
+        self._blocks.delete_results(ids)
+        self._replace(batch, [REMOVED_RESULT] * len(ids))
 
     def _remove(self, execution_keys: Sequence[bytes]) -> None:
         self.flush()

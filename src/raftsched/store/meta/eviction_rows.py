@@ -1,20 +1,22 @@
 """The rows in the table `meta` that belong to the size budget. They exist from level 5 on."""
 
 import struct
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from raftsched.model.retention import SizeBudget
+from raftsched.model.size_budget import STAGES, Stage
 from raftsched.store.environment import Reader
 from raftsched.store.writer import Writer
 
 # The budget that the cluster was created with: size_bytes u64, percent u64. Absent if it had none.
 _INITIAL_BUDGET, _BUDGET = b"initial_budget", struct.Struct(">QQ")
-# An EvictionRow. Absent before the first Evict.
+# An EvictionRow for each stage; see `_key`. Absent before the stage's first Evict.
 _EVICTION, _ROW = b"eviction", struct.Struct(">QQQ")
 
 
 class EvictionRow(NamedTuple):
-    """The progress of eviction, which only Evict changes. Invariant: `revisit` <= `front`."""
+    """The progress of a stage of eviction, which only Evict changes. Invariant: `revisit` <= `front`."""
 
     # The oldest execution that eviction has never examined.
     front: int = 0
@@ -24,13 +26,22 @@ class EvictionRow(NamedTuple):
     evicted_until_ms: int = 0
 
 
-def progress(reader: Reader) -> EvictionRow:
-    value = reader.get(reader.tables.meta, _EVICTION)
+def _key(stage: Stage) -> bytes:
+    """The last stage is the only one of level 5, and has the bare key."""
+    return _EVICTION + bytes(stage) if any(stage) else _EVICTION
+
+
+def evicted_until_ms(reader: Reader, stages: Iterable[Stage] = STAGES) -> int:
+    return max(progress(reader, stage).evicted_until_ms for stage in stages)
+
+
+def progress(reader: Reader, stage: Stage) -> EvictionRow:
+    value = reader.get(reader.tables.meta, _key(stage))
     return EvictionRow(*_ROW.unpack(value)) if value else EvictionRow()
 
 
-def put_progress(writer: Writer, row: EvictionRow) -> None:
-    writer.put(writer.tables.meta, _EVICTION, _ROW.pack(*row))
+def put_progress(writer: Writer, stage: Stage, row: EvictionRow) -> None:
+    writer.put(writer.tables.meta, _key(stage), _ROW.pack(*row))
 
 
 def initial_budget(reader: Reader) -> SizeBudget:

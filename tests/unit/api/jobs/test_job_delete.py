@@ -37,16 +37,13 @@ async def test_a_deleted_job_is_not_found_any_more_and_deleting_it_again_is_harm
     assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
 
 
-async def test_a_retry_reports_its_removed_job_and_a_different_request_still_conflicts(api: Api) -> None:
+async def test_a_retry_returns_the_id_of_its_removed_job_and_a_different_request_still_conflicts(api: Api) -> None:
     job = job_pb2.Job(handler="h", interval=job_pb2.Interval(every=Duration(seconds=60)))
     request = job_pb2.CreateJobRequest(job=job, request_id="once")
     created = (await api.jobs.CreateJob(request)).job.id
     await delete(api, created)
-    async with refused() as error:
-        await api.jobs.CreateJob(request)
-    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
-    assert "has been removed since" in error.message
-    assert error.metadata["job_id"] == str(created)
+    repeated = await api.jobs.CreateJob(request)
+    assert (repeated.job, repeated.existed) == (job_pb2.Job(id=created), True)
     job.payload = b"another"
     async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job, request_id="once"))

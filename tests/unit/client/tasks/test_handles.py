@@ -1,10 +1,21 @@
 """The handle of a sent task: its state, progress and cancel, and its use in `depends_on`."""
 
 from collections.abc import Iterator
+from datetime import timedelta
 
 import pytest
 
-from raftsched.client import DependencyRule, InvalidField, JobFinished, JobNotFound, JobSpec, Worker, current_context
+from raftsched.client import (
+    DependencyRule,
+    InvalidField,
+    JobFinished,
+    JobNotFound,
+    JobSpec,
+    ResultRemoved,
+    Retention,
+    Worker,
+    current_context,
+)
 from raftsched.testing import LocalCluster
 
 app = Worker(["127.0.0.1:1"])
@@ -87,3 +98,17 @@ def test_a_client_takes_handles_as_upstreams(cluster: LocalCluster) -> None:
     assert cluster.client.create("last", depends_on=[sent]).depends_on == (sent.job_id,)
     (job,) = cluster.client.create_many([JobSpec("last", depends_on=[sent])])
     assert cluster.client.get(job).depends_on == (sent.job_id,)
+
+
+def test_a_handle_knows_that_its_removed_job_has_succeeded(cluster: LocalCluster) -> None:
+    once = count.using(request_id="once", retention=Retention(max_age=timedelta(seconds=1)))
+    sent = once.send()
+    cluster.advance(60)
+    assert not cluster.jobs()
+    assert (once.send().job_id, sent.state(), sent.progress()) == (sent.job_id, "SUCCEEDED", None)
+    with pytest.raises(ResultRemoved):
+        sent.result()
+    with pytest.raises(JobFinished):
+        sent.cancel()
+    with pytest.raises(JobNotFound, match="has no job"):
+        await_payment.sent(sent.job_id).state()

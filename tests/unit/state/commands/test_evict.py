@@ -1,16 +1,24 @@
 """Eviction removes the oldest successes, as many as the size budget needs, and nothing that is still needed."""
 
 import os
+import random
+from typing import Any
 
 import pytest
 
-from raftsched.dispatch.eviction_loop import UNMET_AFTER_S, EvictionLoop
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.dispatch.eviction_loop import EvictionLoop
 from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model.limits import DAY_MS
 from raftsched.model.retention import RetentionSettings, SizeBudget
+from raftsched.node.alerts.alarm_watch import AlarmWatch
+from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.results import Acknowledged, Evicted, JobsCreated
 from raftsched.state.rules.retention import recoveries
 from raftsched.store import keys
+from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
+from raftsched.store.records import tombstones
 from raftsched.v1 import alert_pb2, job_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support import backfills
@@ -181,18 +189,84 @@ def test_a_repeated_request_does_not_create_an_evicted_job_again(node: Node) -> 
     assert node.want(JobsCreated, create).existed
 
 
-def enforce(node: Node, budget_bytes: int) -> EvictionLoop:
+def enforce(node: Node, budget_bytes: int, *, after_ms: int = MINUTE_MS, alarms: bool = True) -> EvictionLoop:
     """Runs the leader's loop for a while. No Tick compacts the store meanwhile."""
-    node.advance(MINUTE_MS)
-    clock, submitted = ManualClock(), Submitted()
+    node.advance(after_ms)
+    clock, submitted = ManualClock(wall=node.now_ms), Submitted()
+    watch = AlarmWatch(node.machine, AlertSettings(), tuple)
     loop = EvictionLoop(node.machine, submitted, clock, RetentionSettings(max_size=SizeBudget(budget_bytes)), int)
     loop.lead()
-    for _ in range(2 * int(UNMET_AFTER_S)):
-        clock.now_s += 1
+    for _ in range(120):
+        clock.now_s += 5
         loop.poll(clock.now_s)
+        report = ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
+        view = ClusterView(1, 1, True, 1, 0, 0, 0, "", 0, (), 1, "test", "0", budget=loop.status)
+        watch.check(view, report, takes_work=True, now_ms=node.now_ms, now_s=clock.now_s)
+        if alarms and (report.raised or report.resolved):
+            node.do(report)
         if submitted.waiting:
             submitted.resolve(node.do(submitted.commands[-1].evict))
     return loop
+
+
+def finish(node: Node, count: int, *, payload_bytes: int = 0, result_bytes: int = 0, **settings: Any) -> list[int]:
+    node.create(count, due_ms=node.now_ms, payloads=[bytes(payload_bytes)] * count, **settings)
+    node.fire(limit=count)
+    session, executions = node.open_session(), []
+    while (leased := node.lease(session)).executions:
+        ack = ack_command(leased.token, leased.executions)
+        ack.blocks[0].results.extend(bytes(result_bytes) for _ in leased.executions)
+        node.want(Acknowledged, ack)
+        executions += leased.executions
+    return executions
+
+
+def without_results(node: Node) -> list[int]:
+    reader = ExecutionReader(node.machine.view())
+    return [one for one in kept(node) if reader.result(keys.pack_id(one)) == REMOVED_RESULT]
+
+
+def test_large_values_go_first_and_jobs_with_their_own_retention_last(node: Node) -> None:
+    own = finish(node, 10, result_bytes=100_000, retention_age_ms=DAY_MS)
+    small, results = finish(node, 10), finish(node, 5, result_bytes=100_000)
+    payloads = finish(node, 5, payload_bytes=100_000)
+    enforce(node, node.machine.view().used_bytes - 650_000)
+    assert (kept(node), without_results(node)) == (own + small + results + payloads[2:], results)
+    budget = node.machine.view().used_bytes - 450_000
+    assert "of their own" in enforce(node, budget, alarms=False).status.warning
+    assert (kept(node), without_results(node)) == (own, [])
+    assert not enforce(node, budget).status.warning
+    assert (kept(node), without_results(node)) == (own, own[:2])
+    node.check()
+    node.advance(DAY_MS)
+    node.reclaim_all(age_ms=1)
+    assert kept(node) == node.table("execution_values") == []
+
+
+def test_nothing_goes_before_the_alarm_is_open(node: Node) -> None:
+    executions = finish(node, 20, payload_bytes=100_000)
+    assert enforce(node, MIB, alarms=False).status.warning
+    assert kept(node) == executions
+    enforce(node, MIB)
+    assert node.machine.view().used_bytes <= MIB
+    assert not node.machine.alerts.alarms
+
+
+def test_no_record_goes_for_large_values_that_are_too_young(node: Node) -> None:
+    records = finish(node, 30, payload_bytes=3_000)
+    budget = node.machine.view().used_bytes + 60_000
+    node.advance(MINUTE_MS)
+    young = finish(node, 10, payload_bytes=100_000)
+    enforce(node, budget, after_ms=0)
+    assert kept(node) == records + young
+
+
+@pytest.mark.parametrize(("successes", "left"), [(4, 4), (9, 5)])
+def test_a_backlog_leaves_the_history_half_of_the_budget(node: Node, successes: int, left: int) -> None:
+    finish(node, successes, payload_bytes=100_000)
+    node.create(20, due_ms=START_MS + DAY_MS, payloads=[bytes(100_000)] * 20, namespace="media")
+    assert enforce(node, MIB).status.is_unmet
+    assert len(kept(node)) == left
 
 
 def test_the_loop_removes_only_the_excess_of_values_of_mixed_sizes(node: Node) -> None:
@@ -205,7 +279,8 @@ def test_the_loop_removes_only_the_excess_of_values_of_mixed_sizes(node: Node) -
             ack.blocks[0].results.extend(os.urandom(size_bytes) for _ in leased.executions)
             node.want(Acknowledged, ack)
     assert not enforce(node, node.machine.view().used_bytes - 5 * MIB).status.is_unmet
-    assert kept(node)[0] == 3
+    assert without_results(node) == [1, 2]
+    assert len(kept(node)) == 3_003
     budget = node.machine.view().used_bytes - 4 * MIB - 200_000
     assert not enforce(node, budget).status.is_unmet
     assert budget * 0.8 < node.machine.view().used_bytes <= budget
@@ -216,3 +291,22 @@ def test_the_loop_reports_a_budget_that_waiting_jobs_exceed(node: Node) -> None:
     node.fire()
     status = enforce(node, MIB).status
     assert (status.is_unmet, status.is_exhausted, len(kept(node))) == (True, True, 20)
+
+
+def test_tombstones_take_bits_and_leave_oldest_first(node: Node) -> None:
+    writer, rng = node.machine._context.writer, random.Random(1)
+    kinds = [None, *(tombstones.Tombstone("shop", f"h{number}", number > 3) for number in range(7))]
+    wanted = {(1 << 50) + number: rng.choice(kinds) for number in range(2 * tombstones.PAGE_IDS)}
+    for start in range(3):
+        texts = {number: one.pack() for number, one in [*wanted.items()][start::3] if one}
+        tombstones.put(writer, tombstones.JOB, texts, node.now_ms)
+    assert {number: tombstones.find(writer, tombstones.JOB, number) for number in wanted} == wanted
+    assert sum(len(value) for _, value in node.table("tombstones")) < len(wanted) // 2
+    node.advance(MINUTE_MS)
+    node.do(command_pb2.Evict(limit=9, tombstone_pages=1))
+    assert not any(tombstones.find(writer, tombstones.JOB, number) for number in [*wanted][: tombstones.PAGE_IDS])
+    node.reclaim_all(age_ms=1)
+    assert node.table("tombstones")
+    node.advance(tombstones.KEPT_MS)
+    node.reclaim_all(age_ms=1)
+    assert not node.table("tombstones")

@@ -13,6 +13,7 @@ from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedule
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.grants import is_cluster_admin, token_hash
+from raftsched.model.size_budget import STAGES, Stage
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
@@ -382,9 +383,11 @@ class AnyCommand(AnyOrder):
             command_pb2.Reclaim(limit=limit, age_ms=900_000, executions=executions, request_id_age_ms=100_000_000)
         )
 
-    @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([1, 1_000]))
-    def evict(self, limit: int, executions: int) -> None:
-        self._remove_history(command_pb2.Evict(limit=limit, executions=executions, value_bytes=1_000))
+    @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([1, 1_000]), stage=st.sampled_from(STAGES))
+    def evict(self, limit: int, executions: int, stage: Stage) -> None:
+        self._remove_history(
+            command_pb2.Evict(limit=limit, executions=executions, value_bytes=1_000, **stage._asdict())
+        )
 
     def _remove_history(self, command: command_pb2.Reclaim | command_pb2.Evict) -> None:
         """Applies the command, and updates the model. A finished job may be removed with its last execution."""

@@ -31,6 +31,7 @@ from raftsched.state.rules.jobs.declarations import would_be_recreated
 from raftsched.store import keys, rows
 from raftsched.store.executions import families
 from raftsched.store.jobs import declarations
+from raftsched.store.records import tombstones
 from raftsched.v1 import access_pb2
 from tests.unit.state.support.machines import Node
 
@@ -172,8 +173,8 @@ class _Ending(Node):
         ports = {"machine": self.machine, "submit": self._submit, "clock": self}
         loops = ReclaimLoop(settings=RetentionSettings(event_age_ms=HOUR_MS), **ports), SweepLoop(**ports)
         self._run_until_idle(*loops)
-        # The removals are events too.
-        self.advance(HOUR_MS)
+        # The removals are events too, and leave tombstones.
+        self.advance(tombstones.KEPT_MS)
         self._run_until_idle(*loops)
         assert not self.machine.schedules_to_extend(self.now_ms)
 

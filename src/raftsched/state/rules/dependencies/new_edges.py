@@ -28,6 +28,7 @@ from raftsched.store.jobs.dependency_rows import (
     Work,
     WorkKind,
 )
+from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
 
 _RULES = frozenset(map(int, Rule))
@@ -207,6 +208,8 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
                 continue
             if (job := keys.unpack_id(packed_job)) in removed and job <= context.state.jobs:
                 upstreams.outcomes[packed_job] = Outcome(OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
+            elif tombstones.find(writer, tombstones.JOB, job):
+                upstreams.outcomes[packed_job] = Outcome(Ended.SUCCEEDED, 0)
             else:
                 raise JobNotFound(
                     field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(packed_job))

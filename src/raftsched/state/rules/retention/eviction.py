@@ -4,11 +4,15 @@ Whatever keeps an expired execution also keeps it here (expired_executions.py). 
 minimum age, so that its caller can fetch the result, and while it is the latest run of a job that may run again.
 The steps of a one-off workflow count that age from the end of the last one (open_workflows.py).
 A success also stays while it shows that its job has recovered (recoveries.py).
+
+The stages for large values remove a large result, and keep the execution. A one-off with a large payload goes as a
+whole, since a job is read, compared and triggered with its payload. So does a child with a large result.
 """
 
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.size_budget import LARGE_BYTES
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -19,6 +23,9 @@ from raftsched.state.rules.retention.open_workflows import OpenWorkflows
 from raftsched.state.rules.retention.ordered_removal import OrderedRemoval
 from raftsched.state.rules.retention.recoveries import Recoveries
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions import families
+from raftsched.store.executions.values import Reference
 from raftsched.store.records.expiry_rows import Awaited
 
 # A cursor reads the statuses of up to this many windows of ids, so it passes a backlog without reading its records.
@@ -33,11 +40,13 @@ class Eviction:
         self._context, self._command, self._limit = context, command, limit
         self._old_until_ms = context.now_ms - command.min_age_ms
         self._workflows = OpenWorkflows(context, self._old_until_ms)
-        self.removed = self._removed_bytes = self.latest_fired_ms = 0
+        self.removed = self.removed_bytes = self.latest_fired_ms = 0
+        # The executions that lose only their results, at the end of `advance`.
+        self._losing_results: list[int] = []
 
     @property
     def _is_satisfied(self) -> bool:
-        return self.removed >= self._command.executions or self._removed_bytes >= self._command.value_bytes
+        return self.removed >= self._command.executions or self.removed_bytes >= self._command.value_bytes
 
     def advance(self, start: int, end: int) -> tuple[int, bool]:
         """Examines some of the executions from the id `start` to before `end`.
@@ -48,7 +57,7 @@ class Eviction:
             return start, False
         context = self._context
         ids, following = self._find_terminal(start, end)
-        found = dict(context.executions.records(arrays.ints(ids)).items()) if ids else {}
+        found = self._candidates(arrays.ints(ids)) if ids else {}
         removal, readers = OrderedRemoval(context, found.values()), ResultReaders(context, 2 * self._limit)
         keepers, is_young = kept_children.keepers(context, sorted(removal.job_ids)), False
         recoveries = Recoveries(context)
@@ -62,7 +71,24 @@ class Eviction:
                 following = keys.unpack_id(execution_key)
                 break
         removal.finish()
+        if self._losing_results:
+            context.executions.remove_results(arrays.ints(self._losing_results))
+            self._losing_results.clear()
         return following, is_young or following >= end
+
+    def _candidates(self, ids: Ints) -> dict[bytes, bytes]:
+        """Returns the rows to examine, by key. They include the young executions, at which the cursor stops."""
+        batch = self._context.executions.records(ids)
+        if not self._command.large_only:
+            return dict(batch.items())
+        results = self._context.executions.results_or_references(ids)
+        return {
+            key: row
+            for (key, row), result in zip(batch.items(), map(results.__getitem__, ids.tolist()), strict=True)
+            if (isinstance(result, Reference) and result.value_bytes >= LARGE_BYTES)
+            or rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) >= LARGE_BYTES
+            or rows.number_at(row, rows.EXECUTION_FIRED_MS) > self._old_until_ms
+        }
 
     def _find_terminal(self, start: int, end: int) -> tuple[list[int], int]:
         """Returns the first terminal executions in the range, and the id up to which that list is complete."""
@@ -89,10 +115,21 @@ class Eviction:
     ) -> None:
         context, job = self._context, rows.number_at(execution_row, rows.EXECUTION_JOB)
         job_row = removal.jobs.get(execution_row[rows.EXECUTION_JOB])
-        if job_row is None or removal.is_blocked(job, execution_row):
+        if job_row is None or self._is_spared(job_row):
             return
         is_newest = job_row[rows.JOB_LAST_EXECUTION] == execution_key
-        if is_newest and not (is_closed(job_row) and removal.survivor_before(execution_row) == keys.NO_EXECUTION):
+        if is_newest and not is_closed(job_row):
+            return
+        record_stays = removal.is_blocked(job, execution_row) or (
+            is_newest and removal.survivor_before(execution_row) != keys.NO_EXECUTION
+        )
+        result_bytes = 0
+        if self._command.large_only:
+            is_child = families.range_of(context.writer, job) is not None
+            is_large = is_child or rows.number_at(execution_row, rows.EXECUTION_PAYLOAD_BYTES) >= LARGE_BYTES
+            record_stays |= not (is_newest and is_large)
+            result_bytes = 0 if is_child else context.executions.result_bytes(execution_key)
+        if record_stays and result_bytes < LARGE_BYTES:
             return
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED and self._workflows.need(execution_row[rows.EXECUTION_JOB]):
             return
@@ -102,19 +139,33 @@ class Eviction:
             and (is_newest or not recoveries.need(execution_key, execution_row, job_row))
             and not readers.need(execution_key, execution_row)
         ):
-            self._count(execution_key, execution_row, job_row if is_newest else b"")
+            if record_stays:
+                self._count(execution_row, result_bytes)
+                self._losing_results.append(keys.unpack_id(execution_key))
+                return
+            self._count(execution_row, self._size_bytes(execution_key, execution_row, job_row if is_newest else b""))
             removal.remove(job, execution_key, execution_row)
-        elif is_newest or removal.is_stepped_over(job, execution_key):
+        elif record_stays or is_newest or removal.is_stepped_over(job, execution_key):
             return
         else:
             removal.step_over(job, execution_key)
         if job in removal.jobs_with_waiters:
             expiry.wake(context, job, keys.unpack_id(execution_key), Awaited.OLDER)
 
-    def _count(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> None:
-        """`job_row` is empty if the job stays."""
+    def _is_spared(self, job_row: bytes) -> bool:
+        if not self._command.spares_own_retention:
+            return False
+        profile = self._context.catalog.profile(job_row[rows.JOB_PROFILE])
+        return bool(profile.retention_age_ms or profile.retention_executions)
+
+    def _count(self, execution_row: bytes, size_bytes: int) -> None:
         self.removed += 1
+        self.removed_bytes += size_bytes
         self.latest_fired_ms = max(self.latest_fired_ms, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS))
-        self._removed_bytes += len(execution_row) + len(job_row) + self._context.executions.result_bytes(execution_key)
+
+    def _size_bytes(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> int:
+        """`job_row` is empty if the job stays."""
+        size_bytes = len(execution_row) + len(job_row) + self._context.executions.result_bytes(execution_key)
         if job_row or execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
-            self._removed_bytes += int.from_bytes(execution_row[rows.EXECUTION_PAYLOAD_BYTES])
+            size_bytes += int.from_bytes(execution_row[rows.EXECUTION_PAYLOAD_BYTES])
+        return size_bytes

@@ -7,15 +7,23 @@ passed this test itself, but is still needed, for example as a dead letter.
 """
 
 from collections.abc import Iterable
+from functools import cache
 
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.retention.ages import is_closed
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.jobs import job_table
+from raftsched.store.records import tombstones
 from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check
+
+_SUCCEEDED = int(ExecutionState.SUCCEEDED)
+# The stored results of a handler that has returned no value.
+_NO_RESULT = (b"", bytes(1))
 
 
 class OrderedRemoval:
@@ -66,6 +74,8 @@ class OrderedRemoval:
         if not gone:
             return 0
         self._gaps.write()
+        if context.level >= levels.TOMBSTONES:
+            self._leave_tombstones()
         remove_executions(context, list(gone), list(gone.values()), sweeps=False)
         closed, to_check = {}, set()
         for execution_key, execution_row in gone.items():
@@ -77,6 +87,28 @@ class OrderedRemoval:
         remove_closed_jobs(context, closed, gone, sweeps=False)
         expiry.check_now(context, Check.JOBS, sorted(to_check))
         return len(gone)
+
+    def _leave_tombstones(self) -> None:
+        context = self._context
+
+        @cache
+        def texts(profile: bytes, had_result: bool) -> tuple[bytes, bytes]:
+            message = context.catalog.profile(profile).message
+            of_job = tombstones.Tombstone(message.namespace, message.handler, had_result)
+            return of_job._replace(handler="").pack(), of_job.pack()
+
+        successes = [key for key, row in self._gone.items() if row[rows.EXECUTION_STATUS] == _SUCCEEDED]
+        if not successes:
+            return
+        ids = arrays.unpack(b"".join(successes))
+        results, executions, jobs = context.executions.results_or_references(ids), {}, {}
+        for execution, execution_key in zip(ids.tolist(), successes, strict=True):
+            job_row = self.jobs[packed_job := self._gone[execution_key][rows.EXECUTION_JOB]]
+            executions[execution], text = texts(job_row[rows.JOB_PROFILE], results[execution] not in _NO_RESULT)
+            if job_row[rows.JOB_STATE] == rows.JOB_FIRED and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
+                jobs[keys.unpack_id(packed_job)] = text
+        tombstones.put(context.writer, tombstones.EXECUTION, executions, context.now_ms)
+        tombstones.put(context.writer, tombstones.JOB, jobs, context.now_ms)
 
 
 def takes_job(execution_key: bytes, job_row: bytes) -> bool:
