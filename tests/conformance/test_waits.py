@@ -2,11 +2,12 @@
 
 import asyncio
 import urllib.request
+from datetime import timedelta
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftsched.client import Client, Context, JobSpec, Node, PermanentError, Worker
+from raftsched.client import Client, Context, JobSpec, Node, PermanentError, Retention, Worker
 from tests.conformance.rules import rule
 from tests.conformance.running import output, running
 from tests.waiting import DEADLINE_S, eventually
@@ -59,3 +60,20 @@ async def test_a_wait_continues_while_an_upstream_is_replayed(sdk: list[str], no
             await program.exit_code()
         worker.stop()
     assert program.lines == ["done"]
+
+
+@rule("C8")
+async def test_a_wait_knows_a_removed_success_without_a_value(sdk: list[str], node: str) -> None:
+    worker = Worker([node], queues=["removed"])
+    worker.handler("quiet")(lambda _context, _payload: None)
+
+    async with Client([node], timeout_s=DEADLINE_S) as client, asyncio.TaskGroup() as tasks:
+        tasks.create_task(worker.serve())
+        job = await client.create("quiet", queue="removed", retention=Retention(max_age=timedelta(seconds=1)))
+
+        async def is_removed() -> bool:
+            return "removed its record" in (await client.explain(job.id)).summary
+
+        await eventually(is_removed, "the job's removal")
+        assert not any(await output([*sdk, "wait", str(job.id)], [node]))
+        worker.stop()

@@ -257,9 +257,6 @@ class SimClient(ChangeCalls):
             return
         try:
             response = await self._call(*creation(records))
-        except JobNotFound:
-            self._check_removed(records)
-            return
         except NodeTooOld:
             if records[-1].rule != ANY_FAILED:
                 raise

@@ -17,12 +17,27 @@ from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix, workflow_size
+from raftsched.store.sizes import table_bytes
 
 SAMPLES = 2_048
 # A slice ends after this many strata, or once it has read this many bytes.
 _SLICE_STRATA, _SLICE_BYTES = 64, 4 << 20
 # The most rows of one kind that are read for a sample, and what LMDB adds to each.
 _MOST_ROWS, _ROW_BYTES = 16, 16
+# The small rows of these tables are divided evenly among the jobs, up to a limit for each.
+_SHARED_TABLES = (
+    "sorted_names",
+    "extras",
+    "edges",
+    "waits",
+    "workflows",
+    "traces",
+    "profiles",
+    "profile_ids",
+    "interned",
+)
+_MOST_SHARED_BYTES = 1_024
+_PAGE_BYTES = 4_096
 
 
 class HistorySurvey:
@@ -36,6 +51,8 @@ class HistorySurvey:
         # The highest id of the strata that are left.
         self._until = newest
         self.strata = 0
+        shared_bytes = table_bytes(view, *(getattr(view.tables, name) for name in _SHARED_TABLES))
+        self._shared_bytes = min(shared_bytes // max(1, stored, job_table.count(view)), _MOST_SHARED_BYTES)
         self.sizes = {one: StageSize() for one in (STAGES if level_of(view) >= levels.STAGED_EVICTION else STAGES[-1:])}
 
     def advance(self, view: View) -> bool:
@@ -69,7 +86,9 @@ class HistorySurvey:
         read_bytes = len(execution_row) + _notes_bytes(view, execution_key) + (len(job_row) if is_newest else 0)
         result_bytes = executions.result_bytes(execution_key)
         payload_bytes = row.payload_bytes if is_newest or row.flags & rows.OWN_PAYLOAD else 0
-        size_bytes = read_bytes + result_bytes + payload_bytes
+        # LMDB rounds a row of more than half a page up to whole pages.
+        padding_bytes = -(payload_bytes + _ROW_BYTES) % _PAGE_BYTES if 2 * payload_bytes > _PAGE_BYTES else 0
+        size_bytes = read_bytes + result_bytes + payload_bytes + padding_bytes + self._shared_bytes
         large_bytes = result_bytes if result_bytes >= LARGE_BYTES else 0
         if is_newest and (payload_bytes >= LARGE_BYTES or (children and large_bytes)):
             large_bytes = size_bytes

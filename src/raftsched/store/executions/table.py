@@ -22,6 +22,8 @@ from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
+# The stored results of a handler that has returned no value.
+EMPTY_RESULTS = (b"", bytes(1))
 # Replaces a stored result that the size budget has removed. No ResultEncoding has this number. From level 6 on.
 REMOVED_RESULT = b"\xff"
 

@@ -17,13 +17,12 @@ from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.retention.ages import is_closed
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import arrays, keys, rows
+from raftsched.store.executions.table import EMPTY_RESULTS
 from raftsched.store.jobs import job_table
 from raftsched.store.records import tombstones
 from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check
 
 _SUCCEEDED = int(ExecutionState.SUCCEEDED)
-# The stored results of a handler that has returned no value.
-_NO_RESULT = (b"", bytes(1))
 
 
 class OrderedRemoval:
@@ -104,7 +103,7 @@ class OrderedRemoval:
         results, executions, jobs = context.executions.results_or_references(ids), {}, {}
         for execution, execution_key in zip(ids.tolist(), successes, strict=True):
             job_row = self.jobs[packed_job := self._gone[execution_key][rows.EXECUTION_JOB]]
-            executions[execution], text = texts(job_row[rows.JOB_PROFILE], results[execution] not in _NO_RESULT)
+            executions[execution], text = texts(job_row[rows.JOB_PROFILE], results[execution] not in EMPTY_RESULTS)
             if job_row[rows.JOB_STATE] == rows.JOB_FIRED and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
                 jobs[keys.unpack_id(packed_job)] = text
         tombstones.put(context.writer, tombstones.EXECUTION, executions, context.now_ms)
