@@ -2,7 +2,6 @@ package raftsched
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -52,6 +51,7 @@ type Client struct {
 	// harness, if set, responds to the calls in place of nodes.
 	harness *Harness
 	waits   longPolls
+	ids     requestIDs
 	// largeCalls has an item for each large request in flight.
 	largeCalls chan struct{}
 	// logger is set in the client of a worker or a harness, for the warnings of its executions.
@@ -115,7 +115,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		uploadTime = min(time.Duration(size)*time.Second/slowestBytesPerSecond, time.Until(deadline)/2)
 	}
 	message := proto.Clone(request.(proto.Message))
-	requestID := c.prepare(message.ProtoReflect())
+	var generated []string
+	requestID, isFinal := c.prepare(message.ProtoReflect(), &generated), false
+	defer func() { c.ids.end(generated, isFinal) }()
 	_, isBulk := message.(*pb.BulkCreateJobsRequest)
 	create, isSend := message.(*pb.CreateJobRequest)
 	isSend = isSend && slices.Contains(options, preferStream)
@@ -152,6 +154,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		cancel()
 		release()
 		if err == nil {
+			isFinal = !inDoubt && !got.lost
 			c.endTimeoutAvoidance(node)
 			if indexed, ok := response.(interface{ GetIndex() uint64 }); ok {
 				c.observeIndex(indexed.GetIndex())
@@ -249,11 +252,12 @@ func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method st
 	return nil, fromRPC(err, c.config.tokens)
 }
 
-// prepare fills in the request id and the read options, where the request has such fields. It returns the id.
-func (c *Client) prepare(request protoreflect.Message) string {
+// prepare fills in the request id and the read options, where the request has such fields. It returns the id, and
+// adds each id that it has made to generated.
+func (c *Client) prepare(request protoreflect.Message, generated *[]string) string {
 	if bulk, ok := request.Interface().(*pb.BulkCreateJobsRequest); ok {
 		for _, create := range bulk.GetRequests() {
-			c.prepare(create.ProtoReflect())
+			c.prepare(create.ProtoReflect(), generated)
 		}
 	}
 	if !request.IsValid() {
@@ -270,7 +274,9 @@ func (c *Client) prepare(request protoreflect.Message) string {
 		return ""
 	}
 	if !request.Has(id) {
-		request.Set(id, protoreflect.ValueOfString(rand.Text()))
+		next := c.ids.next()
+		*generated = append(*generated, next)
+		request.Set(id, protoreflect.ValueOfString(next))
 	}
 	return request.Get(id).String()
 }

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from grpc import StatusCode
 
+from raftsched.state.rules.requests.generated_ids import tags_of
 from tests.balancers import BALANCERS, balancer
 from tests.cluster.harness import Cluster
 from tests.conformance.rules import rule
@@ -130,3 +131,19 @@ async def test_a_bad_node_behind_a_balancer_fails_no_send(
         lines = [line for sent in await asyncio.gather(*map(send_some, senders)) for line in sent]
         assert all(map(str.isdigit, lines)), lines
         assert len(set(lines)) == len(lines)
+
+
+@rule("C26")
+async def test_a_generated_id_releases_only_the_id_of_a_certain_success(sdk: list[str]) -> None:
+    async with SendsNode() as node, sender(sdk, node.address) as program:
+        node.failures.append(create_error(StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", field="job.queue"))
+        await program.send()
+        node.failures.append(StatusCode.UNAVAILABLE)
+        for _ in range(4):
+            await program.send()
+    ids = [one.split(".") for one in dict.fromkeys(arrival.request_id for arrival in node.arrivals)]
+    assert all(tags_of(".".join(one)) for one in ids)
+    _, refused, in_doubt, *others = (own for _, own, _ in ids)
+    released = {tag for _, _, tag in ids}
+    assert released.isdisjoint({refused, in_doubt})
+    assert released.intersection(others)

@@ -1,6 +1,6 @@
 /** The client's transport: failover between nodes, retries, request ids, and read-your-writes consistency. */
 
-import { randomInt, randomUUID } from "node:crypto";
+import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   create,
@@ -36,6 +36,7 @@ import {
 } from "./gen/raftsched/v1/job_pb.js";
 import { LARGE_REQUEST_BYTES, LargeCalls, SLOWEST_BYTES_PER_MS } from "./large-calls.js";
 import { checkMessage, checkOptions, type Shape } from "./options.js";
+import { RequestIds } from "./request-ids.js";
 import { Sender } from "./send-streams.js";
 import { addToJson } from "./stringify.js";
 import { warnIfFileIsIgnored } from "./token.js";
@@ -74,6 +75,7 @@ interface Node {
 export class Channels {
   readonly #dialer: Dialer;
   readonly #largeCalls = new LargeCalls();
+  protected readonly requestIds = new RequestIds();
   readonly #nodes: Node[];
   #cursor: number;
   /** The highest Raft index in any response. Reads send it as their minimum index. */
@@ -108,12 +110,14 @@ export class Channels {
     checkOptions(options, CALL_OPTIONS);
     const { signal, timeoutMs = this.#dialer.timeoutMs } = options;
     const deadlineMs = performance.now() + checkedMs("timeoutMs", timeoutMs);
-    const prepared = this.#prepare(method.input, request);
-    const { length } = prepared.encoded;
-    const attempts = (extraMs: number) => this.#attempts(method, prepared, extraMs, deadlineMs, signal);
-    if (length <= LARGE_REQUEST_BYTES) return await attempts(timeAtNodeMs(method, request));
-    const uploadMs = Math.min(length / SLOWEST_BYTES_PER_MS, timeoutMs / 2);
-    return await this.#largeCalls.run(() => attempts(uploadMs), timeoutMs, signal);
+    return await this.requestIds.during((nextId) => {
+      const prepared = this.#prepare(method.input, request, nextId);
+      const { length } = prepared.encoded;
+      const attempts = (extraMs: number) => this.#attempts(method, prepared, extraMs, deadlineMs, signal);
+      if (length <= LARGE_REQUEST_BYTES) return attempts(timeAtNodeMs(method, request));
+      const uploadMs = Math.min(length / SLOWEST_BYTES_PER_MS, timeoutMs / 2);
+      return this.#largeCalls.run(() => attempts(uploadMs), timeoutMs, signal);
+    });
   }
 
   /** Tries one node after another. The first attempt gets `extraMs` more than usual. */
@@ -151,6 +155,7 @@ export class Channels {
       const attempt: Attempt = { method, request: encoded, trace, deadlineMs: endMs, signal, connection };
       const response = await (isCreate ? node.sends.create(attempt) : connection.unary(attempt));
       if (!(response instanceof RaftschedError)) {
+        if (inDoubt || attempt.lost) this.requestIds.doubts++;
         if (node.timedOut) node.avoidUntilMs = 0;
         const message = decodeResponse(method.output, response);
         if ("index" in message && typeof message.index === "bigint") this.#observeIndex(message.index);
@@ -259,15 +264,19 @@ export class Channels {
   }
 
   /** Encodes the request, and fills in its request id and read options if it has such fields. */
-  #prepare<I extends DescMessage>(schema: I, init: MessageInitShape<I>): { encoded: Buffer; requestId?: string } {
+  #prepare<I extends DescMessage>(
+    schema: I,
+    init: MessageInitShape<I>,
+    nextId: () => string,
+  ): { encoded: Buffer; requestId?: string } {
     checkMessage(schema, init);
     try {
       const request: Message & { requestId?: string; read?: unknown } = { ...create(schema, init) };
-      if (schema.field.requestId) request.requestId ??= randomUUID();
+      if (schema.field.requestId) request.requestId ??= nextId();
       if (schema.field.read) request.read ??= create(ReadOptionsSchema, { minIndex: this.#index });
       if (request.$typeName === "raftsched.v1.BulkCreateJobsRequest") {
         const bulk = request as BulkCreateJobsRequest;
-        bulk.requests = bulk.requests.map((one) => ({ ...one, requestId: one.requestId ?? randomUUID() }));
+        bulk.requests = bulk.requests.map((one) => ({ ...one, requestId: one.requestId ?? nextId() }));
       }
       return { encoded: Buffer.from(toBinary<DescMessage>(schema, request)), requestId: request.requestId };
     } catch (error) {

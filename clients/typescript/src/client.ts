@@ -1,6 +1,5 @@
 /** The client's methods for the common API calls. They take plain options instead of protobuf oneofs and durations. */
 
-import { randomUUID } from "node:crypto";
 import { create, type DescMessage, type MessageInitShape, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
@@ -98,10 +97,10 @@ export class Client extends Channels {
    * Registers any number of jobs, in as few calls as possible, and returns them in the same order. This is not atomic:
    * if some fail, it rejects with SomeJobsFailed. A `requestId` is extended with each job's index.
    */
-  async createMany(
-    jobs: readonly NewJob[],
-    { requestId = randomUUID(), ...options }: ChangeOptions = {},
-  ): Promise<CreatedJob[]> {
+  async createMany(jobs: readonly NewJob[], { requestId, ...options }: ChangeOptions = {}): Promise<CreatedJob[]> {
+    if (requestId === undefined) {
+      return await this.requestIds.during((nextId) => this.createMany(jobs, { ...options, requestId: nextId() }));
+    }
     checkType("jobs", jobs, "a list");
     checkOptions(options, CALL_OPTIONS);
     const all = jobs.map(({ handler, requestId: own, ...settings }, index) =>

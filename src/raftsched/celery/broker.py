@@ -30,6 +30,7 @@ from raftsched.client.errors import (
 )
 from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport.pem_files import PemFiles
+from raftsched.client.transport.request_ids import RequestIds
 from raftsched.client.transport.sockets import SocketPool
 from raftsched.model import limits
 from raftsched.v1 import job_pb2
@@ -61,6 +62,7 @@ class Broker:
     def __init__(self, url: str, options: Options) -> None:
         self.url = url
         self.options = options
+        self.request_ids = RequestIds()
         credentials = None if options.tls_files is None else PemFiles(*options.tls_files)
         self._cluster = Connected(options.addresses, options.namespace, cast("grpc.ChannelCredentials", credentials))
         self._cluster.token = options.token

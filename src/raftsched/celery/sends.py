@@ -5,7 +5,6 @@ The control passes through the caller's context and not through the task's optio
 """
 
 import itertools
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -36,9 +35,9 @@ def repeatable(identity: str, *, is_first: bool = False) -> Iterator[None]:
         _series.reset(token)
 
 
-def next_request_id() -> str:
+def next_request_id(generate: Callable[[], str]) -> str:
     series = _series.get()
-    return os.urandom(16).hex() if series is None else next(series.request_ids)
+    return generate() if series is None else next(series.request_ids)
 
 
 def is_first() -> bool:

@@ -20,6 +20,7 @@ from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, read_options
 from raftsched.client.errors import InvalidField, PermissionDenied
+from raftsched.client.transport import request_ids
 from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
@@ -70,12 +71,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             return
         sends.guard.get()()
         if _REQUEST_ID not in properties:
-            properties |= {_REQUEST_ID: sends.next_request_id(), revokes.SENT_PROPERTY: time.time()}
+            new_id = sends.next_request_id(self.connection.broker.request_ids.new)
+            properties |= {_REQUEST_ID: new_id, revokes.SENT_PROPERTY: time.time()}
         stored = message | {"properties": {name: one for name, one in properties.items() if name not in _NOT_STORED}}
         for number, queue in enumerate(self._route(exchange, routing_key)):
             request_id = f"{properties[_REQUEST_ID]}/{number}"
             if not self.connection.broker.send(stored, queue, request_id) and sends.is_first():
                 self.connection.broker.send(stored, queue, f"{request_id}/{properties[revokes.SENT_PROPERTY]}")
+        request_ids.succeeded(properties[_REQUEST_ID])
 
     def _route(self, exchange: str, routing_key: str) -> list[str]:
         """Returns the queues of a message. Other brokers drop a message that has none, and this one raises."""

@@ -185,7 +185,8 @@ class PendingTable:
         Call it when the leader changes, as the old one may have dropped them.
         """
         for request, waiter in list(self._waiters.items()):
-            if request not in self._deferred:
+            # A node that was frozen may have overdue commands, whose request ids the cluster no longer has.
+            if request not in self._deferred and now_s < waiter.deadline_s:
                 self._try_propose(request, waiter, now_s)
 
     def fail_all(self, error: RaftschedError) -> None:

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import DisksNearlyFull, InvalidField, ProtocolViolation
+from raftsched.model import disk_refusal
+from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
     ERROR_CLASS_MAX_LENGTH,
@@ -210,9 +211,9 @@ def fail_commands(fail: worker_pb2.Fail) -> list[tuple[command_pb2.Command, int]
 
 def refused_for_disks(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:
     """Returns the failures that would be retried, and whose handlers had a call refused because of full disks."""
-    if DisksNearlyFull.OPENING.encode() not in fail.SerializeToString():
+    if disk_refusal.OPENING.encode() not in fail.SerializeToString():
         return []
-    return [one for one in fail.failures if DisksNearlyFull.OPENING in one.error and not (one.permanent or one.snooze)]
+    return [one for one in fail.failures if disk_refusal.OPENING in one.error and not (one.permanent or one.snooze)]
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:

@@ -129,7 +129,7 @@ class RaftschedBackend(BaseTaskBackend):
         spec = job_spec(result)
         # Building the message validates it, so that an invalid setting fails here and not after the commit.
         job_message(spec, app.namespace)
-        return result, Outgoing([spec], job_name(result.id), app)
+        return result, Outgoing([spec], app._releasable_id() or job_name(result.id), app)
 
 
 def _result_of(job: Job) -> TaskResult[..., Any]:

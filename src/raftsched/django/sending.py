@@ -40,6 +40,10 @@ class TransactionSender:
     others. Savepoints that the application's own SQL has made are not observed.
     """
 
+    @property
+    def _delivers_once(self) -> bool:
+        return type(self) is TransactionSender and not settings().outbox
+
     def send(self, outgoing: Outgoing) -> None:
         if not _take(outgoing):
             outgoing.deliver()
@@ -55,14 +59,14 @@ class TransactionSender:
         return await _atake(signal)
 
 
-def deferred_job(request_id: str) -> bytes | None:
-    """Returns the serialized job with this request id, if it has not been sent to the cluster yet.
+def deferred_job(name: str) -> bytes | None:
+    """Returns the serialized job of `django.tasks` with this name, if it has not been sent to the cluster yet.
 
-    Such a job waits for a commit in this process, or is in the outbox.
+    Such a job waits for a commit in this process, or is in the outbox, with its name as the request id.
     """
-    if outgoing := waiting_send(request_id):
+    if outgoing := waiting_send(name):
         return job_bytes(outgoing.specs[0], app.namespace)
-    if settings().outbox and (row := all_rows().filter(request_id=request_id).first()):
+    if settings().outbox and (row := all_rows().filter(request_id=name).first()):
         return bytes(row.job)
     return None
 

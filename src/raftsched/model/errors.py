@@ -294,13 +294,6 @@ class DisksNearlyFull(RaftschedError):
 
     code = Code.RESOURCE_EXHAUSTED
     reason = "DISKS_NEARLY_FULL"
-    # The start of a node's message, by which it recognizes the error in a failed attempt of any SDK.
-    OPENING = "The disks of the nodes are nearly full"
-
-    @property
-    def is_suspension(self) -> bool:
-        """Whether accepted work waits too."""
-        return "suspended" in self.metadata
 
 
 class NoQuorum(RaftschedError):

@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 import lmdb
 
 from raftsched.dispatch.cluster_view import DiskView
-from raftsched.model import disk_capacity
+from raftsched.model import disk_capacity, disk_refusal
 from raftsched.model.errors import DisksNearlyFull, RaftschedError
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.store.environment import Store
@@ -180,22 +180,7 @@ class DiskWatch:
         """Returns the error with which new work is refused, or None if it is accepted."""
         if (reason := self._refused_for) is None:
             return None
-        short, silent = reason
-        disks = ", ".join(
-            [
-                *(f"node {node} has room for {usable >> 20:,} MiB" for node, usable in short),
-                *(f"node {node} does not respond" for node in silent),
-            ]
-        )
-        is_suspended = self.is_suspended
-        return DisksNearlyFull(
-            f"{DisksNearlyFull.OPENING} ({disks}), so new work is refused. Registered jobs"
-            f" {'wait until there is space' if is_suspended else 'continue to run'}."
-            " Delete jobs that are no longer needed, or free space on these disks.",
-            nodes=",".join(str(node) for node, _ in short),
-            room_bytes=",".join(str(usable) for _, usable in short),
-            **({"suspended": "true"} if is_suspended else {}),
-        )
+        return disk_refusal.make_refusal(*reason, is_suspended=self.is_suspended)
 
     def _measure_disk(self, measure: Measure, now_s: float) -> None:
         try:

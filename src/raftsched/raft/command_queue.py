@@ -138,6 +138,13 @@ class CommandQueue:
         while self._appended and self._appended[0][0] <= last_index:
             self._known.difference_update(self._appended.popleft()[1])
 
+    def drop_forwarded(self) -> None:
+        """Call it when the leadership ends. The proposers turn to the next leader, perhaps did so hours ago."""
+        for one in self._waiting:
+            if one.proposer:
+                self._count(one, -1)
+        self._waiting = deque(one for one in self._waiting if not one.proposer)
+
     def drop_older(self, than_s: float) -> int:
         """Drops the commands that were queued before `than_s`, and returns their number."""
         dropped = 0

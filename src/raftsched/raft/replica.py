@@ -621,6 +621,7 @@ class Replica:
         self._gathering = Gathering()
         if was_leader:
             self._queue.forget_appended()
+            self._queue.drop_forwarded()
             self._leadership_transfer.on_leadership_lost()
             self._changes.on_leadership_lost()
             self._snapshots.sender.stop_all()

@@ -296,7 +296,7 @@ class Machine:
             if command.session:
                 apply = partial(own_leases.apply_for_session, command.session, apply)
             if command.HasField("naming"):
-                apply = partial(pinned_names.apply_named, command.naming, apply)
+                apply = partial(pinned_names.apply_named, command, apply)
             if command.HasField("once"):
                 result = request_ids.apply_once(command.once, apply, context, getattr(command, name))
             else:

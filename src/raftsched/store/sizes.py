@@ -13,7 +13,7 @@ def part_bytes(view: View) -> dict[Part, int]:
     """Returns the size of each part, in order. Events, queue history and tombstones are bounded, and in none."""
     tables = view.tables
     others = {
-        Part.REQUEST_IDS: table_bytes(view, tables.idempotency),
+        Part.REQUEST_IDS: table_bytes(view, tables.idempotency, tables.generated_ids),
         Part.DEDUP_KEYS: table_bytes(view, tables.dedup),
         Part.AUDIT: table_bytes(view, tables.audit, tables.audit_creates, tables.audit_links),
     }

@@ -407,6 +407,9 @@ class SimClient(ChangeCalls):
         self._requests += 1
         for record in records:
             record.request_id = f"{self.number}-{self._requests}"
+            if self._requests % 2:
+                # The form of a generated id. This client repeats confirmed requests, so it releases only an unused tag.
+                record.request_id = f"auto.{self.number:016x}{self._requests:016x}.{'f' * 32}"
         if self.has_namespaces and not records[0].upstream_ids:
             draw_namespace(records, self._rng)
         await self._put_calendars(record.spec for record in records if record.spec is not None)

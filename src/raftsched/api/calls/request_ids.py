@@ -18,9 +18,12 @@ def key_of(request: Any) -> str:
     """Returns the request's `request_id`, or a random key if it has none.
 
     Even then a key is needed: the node proposes a command again if its result is late, and the command must take effect
-    only once.
+    only once. No caller can repeat that key, so it releases itself (state/rules/requests/generated_ids.py).
     """
-    return str(request.request_id if request.HasField("request_id") else uuid.uuid4())
+    if request.HasField("request_id"):
+        return str(request.request_id)
+    tag = uuid.uuid4().hex
+    return f"auto.{tag}.{tag}"
 
 
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:

@@ -18,7 +18,7 @@ from raftsched.api.jobs.messages import timestamp
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import disk_refusal, levels, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
@@ -102,7 +102,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
         While full disks suspend work, no step or dedup block may begin, since its result might not be stored.
         """
-        if (refusal := self._gate.core.refusal_of_work()) is None or not refusal.is_suspension:
+        if (refusal := self._gate.core.refusal_of_work()) is None or not disk_refusal.is_suspension(refusal):
             return await self._submit(command, context)
         change = command.change_keys
         passes = [claim.read_only or claim.records_start for claim in change.claims]

@@ -22,6 +22,7 @@ from raftsched.api.explain.queues import explain_queue
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.inputs.validate import check_id, check_queue, timestamp_ms
+from raftsched.model import disk_refusal
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
 from raftsched.model.phrases import listed, rough_duration
 from raftsched.model.zones import zone
@@ -65,7 +66,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         reason = reason_of(found[0]) if found else ""
         if (refusal := self._core.refusal_of_work()) is not None:
             remove_advice(found, "job trigger", "dead-letter replay")
-            _add_disks_full(found, is_suspension=refusal.is_suspension)
+            _add_disks_full(found, is_suspension=disk_refusal.is_suspension(refusal))
         if known.clock.ahead_ms:
             found.append(_clock_ahead(known))
         if not known.has_quorum:

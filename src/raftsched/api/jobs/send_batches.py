@@ -25,6 +25,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown, RaftschedError
 from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, get_one_offs_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
+from raftsched.state.rules.requests.generated_ids import tags_of
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1 import audit_pb2, job_pb2
@@ -168,6 +169,7 @@ def _convert(
     for (call, send), job, request_id, request in zip(sends, jobs, request_ids, builder.finish_each(many), strict=True):
         namespace = job.namespace or DEFAULT_NAMESPACE
         request.key = keys.idempotency(namespace, request_id)
+        request.id_tags = tags_of(request_id)
         request.trace = call.trace or send.trace
         request.audit = _audit_record(call.caller, namespace, job.name)
         if call.queues and job.key:

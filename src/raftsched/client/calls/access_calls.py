@@ -109,7 +109,7 @@ class AccessCalls(ClientPart):
 
         Raises GrantNotFound, and InvalidField for the last admin of a cluster that enforces roles.
         """
-        request = build(access_pb2.RevokeGrantRequest, name=name, request_id=convert.request_id(request_id))
+        request = build(access_pb2.RevokeGrantRequest, name=name, request_id=self._request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.RevokeGrant, request)
 
     async def who_am_i(self, *, linearizable: bool = False) -> Identity:
@@ -120,7 +120,7 @@ class AccessCalls(ClientPart):
     async def set_access_mode(self, mode: AccessMode, *, request_id: str | None = None) -> None:
         """Turns the enforcement of roles on or off. ENFORCE needs an admin of all namespaces who can sign in."""
         name = f"ACCESS_MODE_{member_name(AccessMode, mode, 'mode')}"
-        request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=convert.request_id(request_id))
+        request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=self._request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.SetAccessMode, request)
 
     async def refusals(self, address: str | None = None) -> list[Refusal]:

@@ -18,7 +18,6 @@ from raftsched.client.alerts import (
 )
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded
-from raftsched.client.messages import convert
 from raftsched.client.messages.fields import as_duration, assign, build, extend, member_name, set_duration, set_labels
 from raftsched.client.transport import blocking
 from raftsched.client.values import SkipReason
@@ -108,7 +107,7 @@ class AlertCalls(ClientPart):
         reasons = ["SKIP_REASON_" + member_name(SkipReason, one, "skip_reasons") for one in skip_reasons]
         extend(rule, "skip_reasons", reasons)
         extend(rule, "channels", [channels] if isinstance(channels, str) else channels)
-        request = build(alert_pb2.PutAlertRuleRequest, rule=rule, request_id=convert.request_id(request_id))
+        request = build(alert_pb2.PutAlertRuleRequest, rule=rule, request_id=self._request_id(request_id))
         return rule_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertRule, request)).rule)
 
     def alert_rules(
@@ -126,7 +125,7 @@ class AlertCalls(ClientPart):
             alert_pb2.DeleteAlertRuleRequest,
             namespace=namespace or self.namespace,
             name=name,
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         await self._mutate(lambda stubs: stubs.alerts.DeleteAlertRule, request)
 
@@ -163,7 +162,7 @@ class AlertCalls(ClientPart):
             cluster_alarms=cluster_alarms,
             secret_file=secret_file,
         )
-        request = build(alert_pb2.PutAlertChannelRequest, channel=channel, request_id=convert.request_id(request_id))
+        request = build(alert_pb2.PutAlertChannelRequest, channel=channel, request_id=self._request_id(request_id))
         return channel_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertChannel, request)).channel)
 
     def alert_channels(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[AlertChannel]:
@@ -174,7 +173,7 @@ class AlertCalls(ClientPart):
 
     async def delete_alert_channel(self, name: str, *, request_id: str | None = None) -> None:
         """Deletes a channel, if it exists, and its deliveries. Raises ChannelInUse while an alert rule uses it."""
-        request = build(alert_pb2.DeleteAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
+        request = build(alert_pb2.DeleteAlertChannelRequest, name=name, request_id=self._request_id(request_id))
         await self._mutate(lambda stubs: stubs.alerts.DeleteAlertChannel, request)
 
     async def test_alert_channel(self, name: str, *, request_id: str | None = None) -> AlertDelivery:
@@ -183,7 +182,7 @@ class AlertCalls(ClientPart):
         A delivered test restarts a STOPPED channel. Raises ChannelNotFound, and DeadlineExceeded if earlier messages or
         a slow mail server delay the test for too long.
         """
-        request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
+        request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=self._request_id(request_id))
         queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)
         deadline_s = blocking.now_s() + _ATTEMPT_S + self._timeout_s
         while blocking.now_s() < deadline_s:

@@ -6,7 +6,6 @@ from functools import partial
 
 from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, set_duration, set_time
 from raftsched.client.messages.names import change_job, id_of, pages_with_predecessors
 from raftsched.v1 import backfill_pb2
@@ -46,7 +45,7 @@ class BackfillCalls(ClientPart):
         scheduled time runs once, however many backfills cover it. Raises JobStateForbids while another backfill of the
         job is running, and the errors of `preview_backfill`.
         """
-        request = build(backfill_pb2.CreateBackfillRequest, request_id=convert.request_id(request_id))
+        request = build(backfill_pb2.CreateBackfillRequest, request_id=self._request_id(request_id))
         set_time(request.backfill.start, start, "start")
         set_time(request.backfill.end, end, "end")
         if interval is not None:
@@ -76,6 +75,6 @@ class BackfillCalls(ClientPart):
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
         """Stops a backfill. Executions that have already fired continue. Safe to repeat. Raises BackfillNotFound."""
-        request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
+        request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.backfills.CancelBackfill, request)
         return backfill_value(response.backfill)

@@ -7,7 +7,6 @@ from typing import Any
 
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkState, bulk_action_value
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, require
 from raftsched.client.messages.filters import bulk_filter, execution_filter, job_filter
 from raftsched.client.transport import blocking
@@ -81,7 +80,7 @@ class BulkCalls(ClientPart):
             action.newest_id, action.expected = preview.newest_id, preview.count
             if preview.due_jobs:
                 action.due_jobs.ParseFromString(bytes.fromhex(preview.due_jobs))
-        request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=convert.request_id(request_id))
+        request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=self._request_id(request_id))
         reads_payloads = where.get("arguments") or where.get("text") or where.get("payload_contains")
         work_s = _PAYLOAD_SEARCH_S if reads_payloads and action.kind in _STARTING_KINDS else 0.0
         response = await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request, work_s)
@@ -114,7 +113,7 @@ class BulkCalls(ClientPart):
 
     async def cancel_bulk_action(self, action_id: int, *, request_id: str | None = None) -> BulkAction:
         """Stops a bulk action without undoing its changes so far. Safe to repeat. Raises BulkActionNotFound."""
-        request = build(bulk_pb2.CancelBulkActionRequest, id=action_id, request_id=convert.request_id(request_id))
+        request = build(bulk_pb2.CancelBulkActionRequest, id=action_id, request_id=self._request_id(request_id))
         return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CancelBulkAction, request)).action)
 
     def _bulk_action(self, kind: BulkKind, where: Any, **fields: Any) -> bulk_pb2.BulkAction:

@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import calendar_message, calendar_value
 from raftsched.client.messages.fields import build
 from raftsched.client.schedules import Calendar
@@ -18,7 +17,7 @@ class CalendarCalls(ClientPart):
         request = build(
             calendar_pb2.PutCalendarRequest,
             calendar=calendar_message(calendar, self.namespace),
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         response = await self._mutate(lambda stubs: stubs.calendars.PutCalendar, request)
         return calendar_value(response.calendar)
@@ -48,6 +47,6 @@ class CalendarCalls(ClientPart):
             calendar_pb2.DeleteCalendarRequest,
             namespace=namespace or self.namespace,
             name=name,
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         await self._mutate(lambda stubs: stubs.calendars.DeleteCalendar, request)

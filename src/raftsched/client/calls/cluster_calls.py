@@ -38,7 +38,7 @@ class ClusterCalls(ClientPart):
         MEMBERSHIP_CHANGE_IN_PROGRESS or LEADER_NOT_READY.
         """
         request = build(
-            cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=convert.request_id(request_id)
+            cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=self._request_id(request_id)
         )
         response = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
         return convert.node_values(response.nodes)
@@ -51,7 +51,7 @@ class ClusterCalls(ClientPart):
         """
         response = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,
-            build(cluster_pb2.RemoveNodeRequest, id=node_id, request_id=convert.request_id(request_id)),
+            build(cluster_pb2.RemoveNodeRequest, id=node_id, request_id=self._request_id(request_id)),
         )
         return convert.node_values(response.nodes)
 
@@ -62,6 +62,6 @@ class ClusterCalls(ClientPart):
         """
         response = await self._mutate(
             lambda stubs: stubs.cluster.TransferLeadership,
-            build(cluster_pb2.TransferLeadershipRequest, to=to or 0, request_id=convert.request_id(request_id)),
+            build(cluster_pb2.TransferLeadershipRequest, to=to or 0, request_id=self._request_id(request_id)),
         )
         return response.leader

@@ -16,7 +16,7 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
-from raftsched.client.transport import blocking
+from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.busy_loop import second_try
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import (
@@ -112,8 +112,9 @@ class CreateCalls(ClientPart):
         """Registers the job that `spec` defines, like `create`."""
         with within("job"):
             job = convert.job_message(spec, self.namespace)
-        request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
+        request = job_pb2.CreateJobRequest(job=job, request_id=self._request_id(request_id))
         response = await create_on_any_release(self, self._create, request)
+        request_ids.succeeded(request.request_id)
         return convert.job_value(response.job, existed=response.existed, merged=response.merged)
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
@@ -157,7 +158,7 @@ class BatchSender:
 
     def __init__(self, client: ClientPart, request_id: str | None) -> None:
         self._client = client
-        self._key = convert.request_id(request_id)
+        self._key = client._request_id(request_id)
         self._ids: list[int] = []
         self._batches = 0
         self._in_flight: _Sent | None = None
@@ -172,6 +173,7 @@ class BatchSender:
 
         Any thread may call it.
         """
+        (request_ids.succeeded if error is None and self._ids else request_ids.keep)(self._key)
         if isinstance(error, RaftschedError):
             error.created_ids = tuple(self._ids)
             error.request_id = self._key

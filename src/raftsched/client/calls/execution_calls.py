@@ -8,6 +8,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, counted_from, extend, set_time
 from raftsched.client.messages.names import key_fields, pages_with_predecessors
+from raftsched.client.transport import request_ids
 from raftsched.client.values import (
     Execution,
     Occurrence,
@@ -35,9 +36,7 @@ class ExecutionCalls(ClientPart):
         A running handler is asked to stop, and repeating the call asks again. The execution is CANCELLED once the
         handler has stopped, but succeeds if the handler returns. Raises ExecutionFinished and ExecutionNotFound.
         """
-        request = build(
-            execution_pb2.CancelExecutionRequest, id=execution_id, request_id=convert.request_id(request_id)
-        )
+        request = build(execution_pb2.CancelExecutionRequest, id=execution_id, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
         return convert.execution_value(response.execution)
 
@@ -47,7 +46,7 @@ class ExecutionCalls(ClientPart):
         The execution keeps its id and idempotency key, and gets no extra attempt. Raises NoRetryWaiting in any other
         state, and ExecutionNotFound.
         """
-        request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=convert.request_id(request_id))
+        request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.executions.RetryExecution, request)
         return convert.execution_value(response.execution)
 
@@ -57,7 +56,7 @@ class ExecutionCalls(ClientPart):
         Raises NoRetryWaiting if none of the job's newest 1,000 executions is waiting for a retry, and JobNotFound.
         """
         job = key_fields(job_id, self.namespace, "job_")
-        request = build(execution_pb2.RetryJobRequest, **job, request_id=convert.request_id(request_id))
+        request = build(execution_pb2.RetryJobRequest, **job, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.executions.RetryJob, request)
         return response.execution_ids[:]
 
@@ -126,7 +125,7 @@ class ExecutionCalls(ClientPart):
         A replay has its job's current handler, queue, payload and content type, and the dead letter's other settings. A
         payload that came from a trigger is kept.
         """
-        key = convert.request_id(request_id)
+        key = self._request_id(request_id)
         old = [*execution_ids]
         new: list[int] = []
         for first in range(0, len(old), BATCH_REPLAYS):
@@ -140,6 +139,7 @@ class ExecutionCalls(ClientPart):
                 extend(request, "execution_ids", old[first : first + BATCH_REPLAYS])
                 response = await self._mutate(lambda stubs: stubs.executions.ReplayDeadLetters, request)
             new.extend(response.new_execution_ids)
+        request_ids.succeeded(key)
         return new
 
     async def discard(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> None:
@@ -147,10 +147,11 @@ class ExecutionCalls(ClientPart):
 
         The ids are sent in batches of up to 1,000. Safe to repeat. Raises NotDeadLetter and ExecutionNotFound.
         """
-        key = convert.request_id(request_id)
+        key = self._request_id(request_id)
         ids = [*execution_ids]
         for first in range(0, len(ids), BATCH_REPLAYS):
             request = build(execution_pb2.DiscardDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
             with counted_from(first):
                 extend(request, "execution_ids", ids[first : first + BATCH_REPLAYS])
                 await self._mutate(lambda stubs: stubs.executions.DiscardDeadLetters, request)
+        request_ids.succeeded(key)

@@ -43,7 +43,7 @@ class JobCalls(ClientPart):
         The call checks the job's newest 1,000 executions, so it accepts a COMPLETED job that has more. Older executions
         never start, and are cancelled in the background. One that a worker already has may finish, but is not retried.
         """
-        request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
+        request = build(job_pb2.CancelJobRequest, request_id=self._request_id(request_id))
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
         return convert.job_value(response.job)
 
@@ -60,7 +60,7 @@ class JobCalls(ClientPart):
             namespace=namespace or self.namespace,
             handler=handler,
             key=key,
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         response = await self._mutate(lambda stubs: stubs.jobs.CancelJobsByKey, request)
         return tuple(response.job_ids)
@@ -71,7 +71,7 @@ class JobCalls(ClientPart):
         Safe to repeat; a new note replaces the old note. Raises JobStateForbids if the job will not run again, and
         JobNotFound.
         """
-        request = build(job_pb2.PauseJobRequest, note=note, request_id=convert.request_id(request_id))
+        request = build(job_pb2.PauseJobRequest, note=note, request_id=self._request_id(request_id))
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
         return convert.job_value(response.job)
 
@@ -80,7 +80,7 @@ class JobCalls(ClientPart):
 
         A job that is not paused stays as it is. Raises JobStateForbids if the job will not run again, and JobNotFound.
         """
-        request = build(job_pb2.ResumeJobRequest, request_id=convert.request_id(request_id))
+        request = build(job_pb2.ResumeJobRequest, request_id=self._request_id(request_id))
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
         return convert.job_value(response.job)
 
@@ -89,7 +89,7 @@ class JobCalls(ClientPart):
 
         Raises JobStateForbids while one of its executions is leased or running, and JobNotFound.
         """
-        request = build(job_pb2.DeleteJobRequest, request_id=convert.request_id(request_id))
+        request = build(job_pb2.DeleteJobRequest, request_id=self._request_id(request_id))
         await self._change_job(job_id, lambda stubs: stubs.jobs.DeleteJob, request)
 
     async def update(
@@ -111,7 +111,7 @@ class JobCalls(ClientPart):
         warn_about_retry_zeros(changes.get("retry"), depth=1)
         with within("job"):
             job, names = job_changes(changes)
-        request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=convert.request_id(request_id))
+        request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=self._request_id(request_id))
         request.update_mask.paths.extend(names)
         return convert.job_value(
             await change_job(self, job_id, partial(update_on_any_release, self), request, "job.id")
@@ -119,7 +119,7 @@ class JobCalls(ClientPart):
 
     async def reschedule(self, job_id: int | str, run_at: datetime, *, request_id: str | None = None) -> Job:
         """Moves a one-off job that has not fired yet to another time. Raises JobStateForbids and JobNotFound."""
-        request = build(job_pb2.RescheduleJobRequest, request_id=convert.request_id(request_id))
+        request = build(job_pb2.RescheduleJobRequest, request_id=self._request_id(request_id))
         set_time(request.run_at, run_at, "run_at")
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.RescheduleJob, request)
         return convert.job_value(response.job)
@@ -152,7 +152,7 @@ class JobCalls(ClientPart):
             ignore_overlap=ignore_overlap,
             refuse_overlap=refuse_overlap,
             content_type=content_type,
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         if payload is not None:
             request.payload, request.derived_content_type = convert.encode_payload(payload)

@@ -14,6 +14,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import from_refusal
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, require, set_duration
+from raftsched.client.transport import request_ids
 from raftsched.client.values import KeyClaim
 from raftsched.v1 import dedup_pb2
 
@@ -83,7 +84,7 @@ class KeyCalls(ClientPart):
         for one that `Context.claim_start` has recorded.
         """
         require(values, Mapping, "values")
-        put = dedup_pb2.KeyPut(request_id=convert.request_id(None))
+        put = dedup_pb2.KeyPut(request_id=self._request_id(None))
         if keep is not None:
             set_duration(put.keep, keep, "keep")
         left = deque[Pending]()
@@ -103,6 +104,7 @@ class KeyCalls(ClientPart):
                     error.add_note(f"The key is {completion.key!r}.")
                     raise error
                 self._index = max(self._index, outcome.completion.index)
+        request_ids.succeeded(put.request_id)
 
     async def get_key(self, key: str, *, namespace: str = "") -> bytes | None:
         """Returns the value of a deduplication key; None unless the key is completed and has not expired.

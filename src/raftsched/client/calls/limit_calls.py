@@ -40,7 +40,7 @@ class LimitCalls(ClientPart):
             circuit_breaker: Whether executions wait, with their attempts unspent, while nearly all attempts fail. The
                 handler "*" sets this for every handler.
         """
-        request = build(limit_pb2.PutLimitRequest, request_id=convert.request_id(request_id))
+        request = build(limit_pb2.PutLimitRequest, request_id=self._request_id(request_id))
         request.limit.SetInParent()
         convert.fill_limit(
             request.limit,
@@ -65,6 +65,6 @@ class LimitCalls(ClientPart):
 
     async def delete_limit(self, scope: LimitScope, name: str, *, request_id: str | None = None) -> None:
         """Deletes a limit. Does nothing if the limit does not exist."""
-        request = build(limit_pb2.DeleteLimitRequest, request_id=convert.request_id(request_id))
+        request = build(limit_pb2.DeleteLimitRequest, request_id=self._request_id(request_id))
         convert.fill_limit(request, scope, {"name": name})
         await self._mutate(lambda stubs: stubs.limits.DeleteLimit, request)

@@ -11,7 +11,8 @@ from typing import Protocol, TypeVar
 from raftsched.client import tracing
 from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.errors import RaftschedError
-from raftsched.client.transport import stand_in
+from raftsched.client.messages import convert
+from raftsched.client.transport import request_ids, stand_in
 from raftsched.client.transport.failover import NodePool, current_timeout_s
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.v1 import job_pb2
@@ -66,6 +67,10 @@ class ClientPart:
         if stand_in.current is None:
             self._pool.target.highest_index = index
 
+    def _request_id(self, given: str | None) -> str:
+        """Returns the caller's checked id, or a new one. `_mutate` releases that, unless a suffix has been added."""
+        return request_ids.of_cluster(self._pool.addresses).new() if given is None else convert.request_id(given)
+
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
 
@@ -77,10 +82,12 @@ class ClientPart:
     async def _mutate(self, method: Method[Change, Response], request: Change, work_s: float = 0.0) -> Response:
         try:
             with tracing.spans.call(request) if tracing.spans else nullcontext():
-                return await self._call(method, request, work_s)
+                response = await self._call(method, request, work_s)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise
+        request_ids.succeeded(request.request_id)
+        return response
 
     async def _create(self, request: job_pb2.CreateJobRequest, *, id_only: bool = False) -> job_pb2.CreateJobResponse:
         """With `id_only`, the job in the response may have nothing but its id."""
@@ -99,6 +106,7 @@ class ClientPart:
         Later reads then see the cause of the rejection, such as a conflicting job.
         """
         error.request_id = request_id
+        request_ids.keep(request_id)
         self._index = max(self._index, int(error.metadata.get("index", 0)))
 
     async def _pages(self, method: Method[Listing, Page], request: Listing, linearizable: bool) -> AsyncIterator[Page]:

@@ -54,12 +54,12 @@ class QueueCalls(ClientPart):
 
     async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:
         """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Raises QueueNotFound."""
-        request = build(queue_pb2.PauseQueueRequest, name=name, note=note, request_id=convert.request_id(request_id))
+        request = build(queue_pb2.PauseQueueRequest, name=name, note=note, request_id=self._request_id(request_id))
         return queue_value((await self._mutate(lambda stubs: stubs.queues.PauseQueue, request)).queue)
 
     async def resume_queue(self, name: str, *, request_id: str | None = None) -> Queue:
         """Lets workers lease from a queue again. Does nothing if the queue is not paused. Raises QueueNotFound."""
-        request = build(queue_pb2.ResumeQueueRequest, name=name, request_id=convert.request_id(request_id))
+        request = build(queue_pb2.ResumeQueueRequest, name=name, request_id=self._request_id(request_id))
         return queue_value((await self._mutate(lambda stubs: stubs.queues.ResumeQueue, request)).queue)
 
     def workers(

@@ -42,7 +42,7 @@ class WorkflowCalls(ClientPart):
         request = build(
             workflow_pb2.CreateWorkflowRequest,
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         response = await create_on_any_release(
             self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
@@ -128,7 +128,7 @@ class WorkflowCalls(ClientPart):
     ) -> WorkflowInfo:
         """Pauses every step that can still run. Executions in progress continue."""
         key = key_fields(workflow, self.namespace)
-        request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
+        request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
         return workflow_value(response.workflow)
 
@@ -138,21 +138,21 @@ class WorkflowCalls(ClientPart):
         The catch-up policy of the steps without upstreams decides which missed ticks run.
         """
         key = key_fields(workflow, self.namespace)
-        request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
         return workflow_value(response.workflow)
 
     async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
         """Cancels every step and its unfinished executions. Running handlers are asked to stop."""
         key = key_fields(workflow, self.namespace)
-        request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
         return workflow_value(response.workflow)
 
     async def delete_workflow(self, workflow: int | str, *, request_id: str | None = None) -> None:
         """Cancels a workflow, and removes its jobs with their history."""
         key = key_fields(workflow, self.namespace)
-        request = build(workflow_pb2.DeleteWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        request = build(workflow_pb2.DeleteWorkflowRequest, **key, request_id=self._request_id(request_id))
         await self._mutate(lambda stubs: stubs.workflows.DeleteWorkflow, request)
 
     async def trigger_workflow(
@@ -168,7 +168,7 @@ class WorkflowCalls(ClientPart):
             workflow_pb2.TriggerWorkflowRequest,
             **key,
             ignore_overlap=ignore_overlap,
-            request_id=convert.request_id(request_id),
+            request_id=self._request_id(request_id),
         )
         response = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
         return time_value(response.scheduled_for)

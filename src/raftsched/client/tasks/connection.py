@@ -14,7 +14,7 @@ from raftsched.client.errors import ClientClosed, InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.threadless import ThreadlessClient
-from raftsched.client.transport import stand_in
+from raftsched.client.transport import request_ids, stand_in
 from raftsched.client.transport.breaker import CircuitBreaker
 from raftsched.client.transport.busy_loop import again_if_blocked, send_slots
 from raftsched.client.transport.failover import current_timeout_s
@@ -83,6 +83,7 @@ class Connected:
         # Built on first use, and replaced when its source changes. No lock is needed: if two threads race, the route
         # that is overwritten is finalized after its last call.
         self._route: _Route | None = None
+        self._request_ids = request_ids.RequestIds()
 
     @property
     def send_timeout(self) -> timedelta | None:
@@ -141,6 +142,7 @@ class Connected:
                 return await again_if_blocked(partial(calls, client), current_timeout_s(timeout_s))
         except RaftschedError as error:
             error.request_id = error.request_id or request_id
+            request_ids.keep(request_id)
             raise
 
     def _open_route(self) -> _Route:

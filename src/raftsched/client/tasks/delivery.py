@@ -11,6 +11,7 @@ from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
+from raftsched.client.transport import request_ids
 
 Deliverable = Outgoing | OutgoingSignal
 
@@ -66,9 +67,11 @@ def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, Raftsche
         if creation is not None and creation.response is not None:
             outgoing.job_ids = [creation.response.job.id]
             outgoing.merged = {0} if creation.response.merged else set()
+            request_ids.succeeded(outgoing.request_id)
         else:
             # Each send gets a copy, because each error has its own request id.
             own = copy.copy(errors.get(outgoing) or (creation and creation.error) or outage)
             own.request_id = outgoing.request_id
+            request_ids.keep(outgoing.request_id)
             failed.append((outgoing, own))
     return failed

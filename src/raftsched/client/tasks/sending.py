@@ -15,6 +15,7 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.messages.task_payloads import attach_rules, rules_of
 from raftsched.client.tasks.connection import Connected
+from raftsched.client.transport import request_ids
 from raftsched.client.transport.delays import create_on_any_release, stored_job
 from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.values import JobSpec
@@ -45,10 +46,12 @@ class Outgoing:
     def deliver(self) -> None:
         """Registers the jobs with their application's client, and sets `job_ids`."""
         self.job_ids = self.origin._send(self._create, self.request_id)
+        request_ids.succeeded(self.request_id)
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
         self.job_ids = await self.origin._asend(self._create, self.request_id)
+        request_ids.succeeded(self.request_id)
 
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:
@@ -107,6 +110,11 @@ class Sender(Protocol):
 class DirectSender:
     """The default Sender, which delivers immediately."""
 
+    @property
+    def _delivers_once(self) -> bool:
+        """Whether generated ids may be released. An application's own sender may store them, and deliver again."""
+        return type(self) is DirectSender
+
     def send(self, outgoing: Outgoing) -> None:
         outgoing.deliver()
 
@@ -118,3 +126,8 @@ class Origin(Connected):
     """The application that a send comes from. `sender` applies to every send that names no other."""
 
     sender: Sender = DirectSender()
+
+    def _releasable_id(self, sender: Sender | None = None) -> str | None:
+        """Returns a new request id that is released after its delivery, or None if the sender may need it longer."""
+        delivers_once = getattr(self.sender if sender is None else sender, "_delivers_once", False)
+        return self._request_ids.new() if delivers_once else None

@@ -438,7 +438,8 @@ def _outgoing(
         # Silently ignoring a call's own request_id or sender could duplicate jobs, or bypass an outbox.
         if call.task._request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
-    outgoing = Outgoing([call.spec for call in calls], convert.request_id(request_id), origin)
+    generated = origin._releasable_id(sender) if request_id is None and calls else None
+    outgoing = Outgoing([call.spec for call in calls], generated or convert.request_id(request_id), origin)
     return outgoing, [Sent(call.task, outgoing, index) for index, call in enumerate(calls)]
 
 

@@ -24,7 +24,7 @@ from raftsched.client.errors import (
     RaftschedError,
     Unavailable,
 )
-from raftsched.client.transport import blocking
+from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
@@ -91,6 +91,11 @@ def error_of(error: RaftschedError, *, mutates: bool) -> RaftschedError:
             f"No complete response arrived, so the request may have been applied: {error}", code=error.status_code
         )
     return error
+
+
+def _note_doubt(error: RaftschedError, *, mutates: bool) -> None:
+    if mutates and _rank(error, mutates) == _RANKS[OutcomeUnknown.default_reason]:
+        request_ids.keep_all()
 
 
 def blames_connection(error: RaftschedError) -> bool:
@@ -259,6 +264,7 @@ class NodePool(ABC):
                 if not error.retryable:
                     raise final_error(error, best_error, mutates=mutates) from None
                 best_error = more_informative(error, best_error, mutates=mutates)
+                _note_doubt(error, mutates=mutates)
             else:
                 self._note_success(node, sent_s, mutates=mutates)
                 return response

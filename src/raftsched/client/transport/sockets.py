@@ -17,7 +17,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
-from raftsched.client.transport import blocking
+from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.http2 import Connection
@@ -113,6 +113,7 @@ class SocketPool(NodePool):
                 self._idle.append((stubs, channel, blocking.now_s()))
             else:
                 connection.close()
+                request_ids.keep_all()
         return response is not None and is_one_success(response)
 
     async def close(self) -> None:

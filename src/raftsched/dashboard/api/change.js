@@ -7,6 +7,13 @@ import { currentUser } from "./rights.js";
 
 /** The latest change that has not been confirmed. If the user submits it again, it reuses its idempotency key. */
 let unconfirmed = { content: "", key: "" };
+/** The tag of the latest confirmed change. The next key releases it, so that the cluster can forget it. */
+let confirmedTag = "0".repeat(32);
+
+/** Browsers do not provide crypto.randomUUID to pages that are served over plain HTTP. */
+function newTag() {
+  return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+}
 
 /**
  * Makes the change and returns the response. Throws a Problem if the request fails.
@@ -15,15 +22,15 @@ let unconfirmed = { content: "", key: "" };
  */
 export async function change(endpoint, request, workMs) {
   const content = JSON.stringify([endpoint, request]);
-  // Browsers do not provide crypto.randomUUID to pages that are served over plain HTTP.
-  if (content !== unconfirmed.content)
-    unconfirmed = { content, key: crypto.getRandomValues(new BigUint64Array(2)).join("-") };
+  if (content !== unconfirmed.content) unconfirmed = { content, key: `auto.${newTag()}.${confirmedTag}` };
+  const { key } = unconfirmed;
   // If a proxy has authenticated the user, a Raftsched-Caller header would put "dashboard" before the user's name in
   // the audit trail.
   const isPerson = currentUser()?.caller?.proof === "PROXY";
-  const headers = { "Idempotency-Key": unconfirmed.key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
+  const headers = { "Idempotency-Key": key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
   const response = await call(endpoint, request, { headers, workMs });
   unconfirmed = { content: "", key: "" };
+  confirmedTag = key.split(".")[1] ?? confirmedTag;
   reload(/** @type {{index?: number}} */ (response).index);
   return response;
 }

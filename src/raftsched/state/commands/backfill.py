@@ -71,7 +71,10 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
         idempotency_keys.put(
-            context, _idempotency_key(command), _fingerprint(command, profile.priority) + keys.pack_id(number)
+            context,
+            _idempotency_key(command),
+            _fingerprint(command, profile.priority) + keys.pack_id(number),
+            command.key,
         )
     return BackfillChanged(number)
 

@@ -81,7 +81,9 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     context.writer.put(table, bulk_rows.running(status.id), b"")
     old = islice(bulk_actions.newest_first(view), MAX_KEPT, None)
     context.writer.delete_many(table, [bulk_rows.action(number) for number in old if number not in running])
-    idempotency_keys.put(context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id))
+    idempotency_keys.put(
+        context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id), command.key
+    )
     return BulkActionCreated(status.id)
 
 

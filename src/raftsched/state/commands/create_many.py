@@ -19,7 +19,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected
 from raftsched.state.rules import audit
 from raftsched.state.rules.job_keys.checks import set_keys
-from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests import generated_ids, idempotency_keys
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, Known
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
@@ -55,6 +55,7 @@ def request_of(command: command_pb2.Command) -> command_pb2.CreateRequest:
     return command_pb2.CreateRequest(
         job=create.jobs[0],
         key=keys.idempotency(create.key_namespace, create.key),
+        id_tags=generated_ids.tags_of(create.key),
         fingerprint=create.fingerprint,
         profile=create.profiles[0],
         schedule=b"".join([one.SerializeToString() for one in create.schedules]),
@@ -147,7 +148,9 @@ class _Creation:
         self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
         each = zip(requests, made, strict=True)
         known = [Known(one.fingerprint, result.job_ids, result.merged) for one, result in each]
-        idempotency_keys.remember_each(context, [one.key for one in requests], known)
+        idempotency_keys.remember_each(
+            context, [one.key for one in requests], known, [one.asked.id_tags for one in requests]
+        )
         # Adjacent requests with the same caller, namespace and name share an audit record.
         labels = [(one.asked.audit, bool(one.asked.schedule)) for one in requests]
         for (audited, has_schedule), run in groupby(zip(labels, made, strict=True), itemgetter(0)):

@@ -134,5 +134,5 @@ def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJ
     job_ids = [family.job for family in holding] + [one.job for one in occupants]
     if command.request_id:
         # In this table, only the rows of the index by time have an empty value.
-        idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]))
+        idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]), command.request_id)
     return JobsCancelled(job_ids)

@@ -19,7 +19,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.rules import audit, expiry
 from raftsched.state.rules.occurrences import ran_ahead
-from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests import generated_ids, idempotency_keys
 from raftsched.state.rules.retention import expired_executions, old_events, reindexing
 from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of, past_ms
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
@@ -44,6 +44,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     defaults, limit = defaults_of(command), max(1, min(command.limit, MAX_ROWS))
     _adopt_max_executions(context, defaults.executions)
     removed = forget_keys(context, command, limit)
+    removed += generated_ids.remove_released(context, limit)
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
     removed += old_events.forget_old(context, command.event_age_ms, limit)
     removed += _remove_full_buckets(context, limit)
@@ -68,6 +69,8 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
         return True
     if old_events.has_old(context, settings.event_age_ms, now_ms) or tombstones.has_old(context.writer, now_ms):
+        return True
+    if generated_ids.due_releases(context, now_ms, 1):
         return True
     if any(buckets.has_full(now_ms) for buckets in context.limits.buckets) or context.limits.circuits.expired(now_ms):
         return True

@@ -55,7 +55,7 @@ def apply_retry_now(
     executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
     make_ready(context, executions)
     if command.key:
-        idempotency_keys.put(context, remembered, id_columns.pack_ids(executions))
+        idempotency_keys.put(context, remembered, id_columns.pack_ids(executions), command.key)
     return Retried(executions)
 
 

@@ -76,7 +76,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     if command.key:
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)
-        idempotency_keys.put(context, remembered, row)
+        idempotency_keys.put(context, remembered, row, command.key)
     return Triggered(execution, scheduled_for_ms, skipped=started.skipped)
 
 

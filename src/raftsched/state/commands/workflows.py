@@ -102,7 +102,9 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
             )
     else:
         time_ms = _start(context, roots, ignore_overlap=command.ignore_overlap)
-    idempotency_keys.put(context, remembered, id_columns.pack_ids((workflow, time_ms, command.ignore_overlap)))
+    idempotency_keys.put(
+        context, remembered, id_columns.pack_ids((workflow, time_ms, command.ignore_overlap)), command.key
+    )
     return WorkflowChanged(workflow, time_ms)
 
 

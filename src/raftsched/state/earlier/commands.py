@@ -136,6 +136,8 @@ def _decode(level: int, data: bytes) -> Command:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:
         _clear_still_runs(command)
+    for request in command.create_many.requests if level < levels.RELEASED_REQUEST_IDS else ():
+        request.id_tags = b""
     if level < levels.DEFERRED_TIMERS and command.HasField("tick"):
         command.tick.defers_backfills = command.tick.defers_run_timeouts = False
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):

@@ -1,7 +1,7 @@
 """Expires hashed keys by time, for the tables of idempotency keys and dedup keys.
 
 Such a table mixes two kinds of rows. A data row maps a 32-byte hash to its value. An index row has the key (time u64,
-the same hash) and an empty value.
+the same hash) and usually an empty value.
 """
 
 from collections.abc import Iterable
@@ -10,13 +10,6 @@ import lmdb
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
-
-
-def remove_before(context: ApplyContext, table: lmdb._Database, end: bytes, limit: int) -> int:
-    """Deletes up to `limit` keys whose index rows sort before `end`, oldest first, and returns their number."""
-    found = find_before(context, table, end, limit)
-    remove(context, table, found)
-    return len(found)
 
 
 def remove(context: ApplyContext, table: lmdb._Database, found: Iterable[bytes]) -> None:

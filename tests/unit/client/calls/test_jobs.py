@@ -173,7 +173,7 @@ async def test_a_write_is_retried_with_the_same_request_id_until_a_node_applies_
         requests = [*first.requests, *second.requests]
         assert 5 <= len(requests) <= 9
         assert len({request.request_id for request in requests}) == 1
-        assert len(requests[0].request_id) == 32
+        assert requests[0].request_id.startswith("auto.")
 
 
 async def test_a_node_that_hangs_costs_one_attempt_not_the_whole_time(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,15 +3,18 @@
 An idempotency key is here the `request_id` of a create, not the key of the same name that a handler gets.
 
 Each key is stored with a fingerprint (a hash) of its request, which detects reuse of the key for a different request.
-Other calls keep their keys in the same table through `put`, and retention expires them all by age.
+Other calls keep their keys in the same table through `put`, and retention expires them all by age. Most keys that
+an SDK has generated leave much earlier; see generated_ids.py.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import timed_keys
+from raftsched.state.rules.requests import generated_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 
@@ -51,7 +54,7 @@ def find(context: ApplyContext, namespace: str, key: str) -> Known | None:
 
 
 def remember(context: ApplyContext, namespace: str, key: str, known: Known) -> None:
-    put(context, keys.idempotency(namespace, key), known.pack(context.now_ms))
+    put(context, keys.idempotency(namespace, key), known.pack(context.now_ms), key)
 
 
 def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
@@ -59,13 +62,19 @@ def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Kno
     return {key: Known.unpack(value) for key, value in context.writer.get_many(context.tables.idempotency, wanted)}
 
 
-def remember_each(context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known]) -> None:
-    """Records one request for each key in `own`. The keys are encoded by `keys.idempotency`."""
+def remember_each(
+    context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known], tags: Sequence[bytes] = ()
+) -> None:
+    """Records one request for each key in `own`. They come from `keys.idempotency`, and `tags` from `tags_of`."""
     now_ms = context.now_ms
     values = [one.pack(now_ms) for one in requests]
     context.writer.put_many(context.tables.idempotency, own, values)
     prefix = keys.idempotency_time(now_ms, b"")
-    context.writer.put_same(context.tables.idempotency, [prefix + key for key in own], b"")
+    index_keys = [prefix + key for key in own]
+    if any(tags):
+        context.writer.put_many(context.tables.idempotency, index_keys, generated_ids.note(context, own, tags))
+    else:
+        context.writer.put_same(context.tables.idempotency, index_keys, b"")
 
 
 def first_used_ms(view: View, namespace: str, key: str) -> int | None:
@@ -80,16 +89,21 @@ def first_job(view: View, namespace: str, key: str) -> int | None:
     return Known.unpack(value).job_ids[0] if value is not None else None
 
 
-def put(context: ApplyContext, key: bytes, value: bytes) -> None:
+def put(context: ApplyContext, key: bytes, value: bytes, request_id: str) -> None:
     """Writes the row of an unused key, and indexes it by the current time for expiry."""
     context.writer.put(context.tables.idempotency, key, value)
-    context.writer.put(context.tables.idempotency, keys.idempotency_time(context.now_ms, key), b"")
+    tags = generated_ids.tags_of(request_id) if context.level >= levels.RELEASED_REQUEST_IDS else b""
+    (tag,) = generated_ids.note(context, [key], [tags]) if tags else (b"",)
+    context.writer.put(context.tables.idempotency, keys.idempotency_time(context.now_ms, key), tag)
 
 
 def forget_old(context: ApplyContext, before_ms: int, limit: int) -> int:
     """Deletes up to `limit` keys that were stored before `before_ms`, and returns their number."""
     end = keys.idempotency_time(max(before_ms, 0), b"")
-    return timed_keys.remove_before(context, context.tables.idempotency, end, limit)
+    found = timed_keys.find_before(context, context.tables.idempotency, end, limit)
+    generated_ids.forget(context, found)
+    timed_keys.remove(context, context.tables.idempotency, found)
+    return len(found)
 
 
 def oldest_ms(context: ApplyContext) -> int | None:

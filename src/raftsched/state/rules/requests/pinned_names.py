@@ -23,18 +23,20 @@ def pinned_ids(reader: Reader, request: bytes) -> bytes | None:
 
 
 def apply_named(
-    naming: command_pb2.Naming, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+    command: command_pb2.Command, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    """Applies the operation, and pins its request to the ids in `naming`.
+    """Applies the operation, and pins its request to the ids in the command's `naming`.
 
     Raises OutcomeUnknown if a concurrent copy of the request has been applied with other ids.
     """
+    naming = command.naming
     known = pinned_ids(context.writer, naming.request)
     if known not in (None, naming.jobs):
         raise OutcomeUnknown("A duplicate of this request was applied concurrently; retry to get its result.")
     result = apply(context, operation)
     if known is None and not isinstance(result, CancelNeedsWorker | KeyConflict):
-        idempotency_keys.put(context, _key(naming.request), naming.jobs)
+        request_id = command.once.key or command.create_jobs.key or command.trigger_job.key or command.retry_now.key
+        idempotency_keys.put(context, _key(naming.request), naming.jobs, request_id)
     return result
 
 

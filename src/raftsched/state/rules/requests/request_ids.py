@@ -64,7 +64,7 @@ def check(once: command_pb2.Once) -> None:
 
 def remember(context: ApplyContext, once: command_pb2.Once) -> None:
     """Records that the request has been applied."""
-    idempotency_keys.put(context, _key(once), once.fingerprint)
+    idempotency_keys.put(context, _key(once), once.fingerprint, once.key)
 
 
 def _key(once: command_pb2.Once) -> bytes:
