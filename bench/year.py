@@ -1,9 +1,12 @@
 """Runs a year of a small company's load on a simulated clock, and checks that the node's costs stay level.
 
     python -m bench.year [--months N] [--default-retention]
+    python -m bench.year --sends 200 [--days N] [--scale N]
 
 The exit code is 1 if the store's size, the memory or the CPU time per execution of any later month differs from that of
-the second month by more than `bound_percent`. docs/benchmark-methods.md describes the method.
+the second month by more than `bound_percent`. With `--sends`, single sends run against the Helm chart's size budget,
+and the days are compared by the store's size, the history that fits, and the request ids.
+docs/benchmark-methods.md describes the method.
 """
 
 import argparse
@@ -20,6 +23,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from bench.support import single_sends
 from bench.support.company import START_MS, Company
 from bench.support.machine import describe_run
 from bench.support.memory import private_bytes
@@ -30,6 +34,7 @@ from raftsched.store.environment import TABLE_NAMES
 
 BOUND_PERCENT = 10.0
 JUDGED = ("store_bytes", "memory_bytes", "relative_cpu")
+JUDGED_OF_SENDS = ("store_bytes", "history_hours", "request_ids")
 # A month is as long as the default retention, so the second month is the first that removes as much as it adds.
 MONTH_HOURS = 30 * 24
 CALIBRATE_EVERY_HOURS = 5
@@ -111,20 +116,29 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--months", type=int, default=12, help="months of 30 days, at least 3 (12)")
     parser.add_argument("--default-retention", action="store_true", help="do not limit the logs to 30 days")
+    parser.add_argument("--sends", type=int, help="single sends a second, in place of the company's load")
+    parser.add_argument("--days", type=int, default=8, help="with --sends: days, at least 3 (8)")
+    parser.add_argument("--scale", type=int, default=2_000, help="with --sends: divides the rate and all sizes (2000)")
     parser.add_argument("--data", type=Path, help="parent directory for the node's data (a temporary directory)")
     parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
-    if arguments.months < 3:
-        parser.error("--months must be at least 3, because later months are compared with the second")
+    if min(arguments.months, arguments.days) < 3:
+        parser.error("--months and --days must be at least 3, because later ones are compared with the second")
     retention = RetentionSettings() if arguments.default_retention else KEEP_A_MONTH
     with tempfile.TemporaryDirectory(prefix="raftsched-year-", dir=arguments.data) as directory:
-        months = asyncio.run(run(Path(directory), arguments.months, retention))
-    drifts = {figure: drift_percent(months, figure) for figure in JUDGED}
+        if arguments.sends:
+            days, scale = arguments.days, arguments.scale
+            periods = asyncio.run(single_sends.run(Path(directory), per_s=arguments.sends, days=days, scale=scale))
+            measured = {"scale": scale, "budget_bytes": single_sends.BUDGET_BYTES // scale, "days": periods}
+        else:
+            periods = asyncio.run(run(Path(directory), arguments.months, retention))
+            measured = {"months": periods}
+    drifts = {figure: drift_percent(periods, figure) for figure in (JUDGED_OF_SENDS if arguments.sends else JUDGED)}
     within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}
     result = {
         "benchmark": "year",
         **describe_run(arguments.data),
-        "months": months,
+        **measured,
         "drift_percent": {figure: round(drift, 1) for figure, drift in drifts.items()},
         "bound_percent": BOUND_PERCENT,
         "within_bound": within_bound,
@@ -132,7 +146,7 @@ def main() -> int:
     text = json.dumps(result, indent=2)
     if arguments.out is not None:
         arguments.out.mkdir(parents=True, exist_ok=True)
-        (arguments.out / "year.json").write_text(text + "\n")
+        (arguments.out / ("year_sends.json" if arguments.sends else "year.json")).write_text(text + "\n")
     print(text)
     return 0 if all(within_bound.values()) else 1
 
