@@ -4,6 +4,7 @@ The rate and every limit on size are divided by the same number, and all times s
 when it would at full size, and takes the same share of the budget.
 """
 
+import logging
 import random
 import sys
 from contextlib import AsyncExitStack
@@ -29,6 +30,8 @@ from raftsched.testing.node import ADDRESS, LocalNode
 BUDGET_BYTES = SizeBudget(percent=INITIAL_BUDGET_PERCENT).bytes_on(10 << 30)
 STEP_MS = 10 * MINUTE_MS
 HANDLERS = 10
+# After each jump, the clock runs this long. A leader evicts nothing while workers may still be reconnecting.
+_SETTLE_S = 30
 _TIMEOUT_S = 600.0
 
 
@@ -42,16 +45,20 @@ async def run(directory: Path, *, per_s: int, days: int, scale: int) -> list[dic
         stack.enter_context(patch.object(feed, "KEEP_BYTES", feed.KEEP_BYTES // scale))
         node = LocalNode(directory, START_MS, retention)
         stack.callback(node.core.close)
+        node.core.skips_deferred_work = True
+        # The node would log each jump of its clock.
+        logging.disable(logging.WARNING)
+        stack.callback(logging.disable, logging.NOTSET)
         stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: LocalChannel(node), _TIMEOUT_S, "")))
         client = await stack.enter_async_context(Client([ADDRESS], timeout_s=_TIMEOUT_S))
         for elapsed_ms in range(STEP_MS, days * DAY_MS + 1, STEP_MS):
             node.move_to(START_MS + elapsed_ms)
-            node.core.skips_deferred_work = True
             while sent < per_s * elapsed_ms // 1000 // scale:
                 await client.create(f"task.{rng.randrange(HANDLERS)}", payload=rng.randbytes(rng.randint(50, 350)))
                 sent += 1
-            node.core.skips_deferred_work = False
             await _run_ready(node)
+            for _ in range(_SETTLE_S // 2):
+                node.move_to(node.now_ms + 2_000)
             if elapsed_ms % DAY_MS == 0:
                 measured.append({"day": elapsed_ms // DAY_MS, "sends": sent, **_sizes(node, per_s / scale)})
                 print({name: one for name, one in measured[-1].items() if name != "table_bytes"}, file=sys.stderr)

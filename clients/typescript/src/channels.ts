@@ -1,6 +1,6 @@
 /** The client's transport: failover between nodes, retries, request ids, and read-your-writes consistency. */
 
-import { randomInt } from "node:crypto";
+import { randomInt, randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   create,
@@ -222,7 +222,7 @@ export class Channels {
   ): AsyncGenerator<MessageShape<O>> {
     checkOptions(options, { signal: CALL_OPTIONS.signal });
     const { signal } = options;
-    const { encoded } = this.#prepare(method.input, request);
+    const { encoded } = this.#prepare(method.input, request, randomUUID);
     for (let nodesLeft = this.#nodes.length - 1; ; nodesLeft--) {
       signal?.throwIfAborted();
       const node = this.#pick();
