@@ -318,6 +318,16 @@ async def test_a_draining_handler_may_snooze_after_a_final_failure(world: World,
     assert [attempt.outcome for attempt in execution.attempts] == ["SNOOZED"]
 
 
+@rule("J12")
+async def test_a_second_wait_for_a_signal_is_refused(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        strict, plain = [await world.start(handler, GO, GO, step("mail")) for handler in ("strict", "plain")]
+        await asyncio.gather(strict.signal("go"), plain.signal("go"))
+        assert "its own name" in (await strict.dead_letter()).error
+        assert "its own name" in await warning_of(plain)
+    assert (strict.asked, plain.asked) == ([], ["mail"])
+
+
 @rule("J6", "J10")
 async def test_a_flow_never_succeeds_with_a_step_and_its_compensation(world: World, interpreter: list[str]) -> None:
     trip = block("undo", together("car", "hotel"), otherwise=[together("refund", "mail")])

@@ -47,9 +47,11 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "LIMIT_FULL": lambda one: one.state == "WAITING" and bool(one.spec.tenant),
     "CONCURRENCY_KEY_TAKEN": lambda one: one.state == "WAITING" and bool(one.spec.concurrency_key),
     "WAITS_FOR_CHILDREN": lambda one: one.state in SUSPENDED and bool(one.family.unfinished),
-    "JOURNAL_WARNING": lambda one: any(it.warned_run for it in one.job.executions if it.family is one.family),
+    "JOURNAL_WARNING": lambda one: (
+        one.family.may_be_warned or any(it.warned_run for it in one.job.executions if it.family is one.family)
+    ),
     "SIGNAL_TOO_LATE": lambda one: (
-        bool(one.signals) and any(it.outcome == "TIMED_OUT" for it in one.family.journal.values())
+        bool(one.visible_signals) and any(it.outcome == "TIMED_OUT" for it in one.family.journal.values())
     ),
     "WAITS_FOR_SIGNAL": lambda one: one.state == "SUSPENDED" and bool(one.family.wait.signal),
 }

@@ -70,6 +70,9 @@ class JobKeys(Trees):
             return None, None
         jobs = [job for job in self.present() if key_of(job.spec) == key_of(spec) and job.state not in ENDS]
         (begun,) = [job for job in jobs if any(one.attempts for one in job.unfinished)] or [None]
+        if begun is None and len(jobs) == 2:
+            # The older one is a replay that continues earlier work.
+            begun = min(jobs, key=lambda job: job.id)
         (waiting,) = [job for job in jobs if job is not begun] or [None]
         return begun, waiting
 
@@ -79,7 +82,8 @@ class JobKeys(Trees):
         is_afresh = any(one.family.is_cancelled for one in job.executions)
         roots = [root for root in self.stopping.values() if root is not job or is_afresh]
         is_stopping = any(key_of(root.spec) == key_of(job.spec) for root in roots)
-        return job is waiting and bool(begun or is_stopping or self._orphans(job.spec))
+        is_waiting = job is waiting or (job is begun and not job.unfinished[0].attempts)
+        return is_waiting and bool(begun not in (None, job) or is_stopping or self._orphans(job.spec))
 
     def may_start(self, execution: Execution) -> bool:
         """Whether its key allows a lease. A replace may have moved its time into the future."""
@@ -91,10 +95,17 @@ class JobKeys(Trees):
         begun, waiting = self.places(spec)
         if spec.if_running == "replace":
             self._cancel_orphans(spec)
-        if begun and spec.if_running == "replace":
+        is_replaced = begun and not begun.unfinished[0].attempts and spec.if_waiting != "keep"
+        if begun and (spec.if_running == "replace" or is_replaced):
             self._revoke(begun)
+            begun = None
         # New arguments must not meet the progress and the children that a replay has inherited.
         is_outdated = waiting and len(waiting.executions) > 1 and spec.if_waiting != "keep"
+        continues = waiting and any(one.family.journal or one.progress is not None for one in waiting.unfinished)
+        if continues and not is_outdated and spec.if_running != "skip":
+            if not begun and spec.if_running != "replace":
+                return None
+            is_outdated = True
         if waiting and self._is_too_late(waiting):
             self._miss_deadline(waiting)
             waiting = None

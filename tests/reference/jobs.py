@@ -126,6 +126,8 @@ class Family:
     shown: set["Job"] = field(default_factory=set)
     handled: set["Job"] = field(default_factory=set)
     signals: dict[str, bytes] = field(default_factory=dict)
+    # Whether the cluster may have put a warning of its own into the journal.
+    may_be_warned: bool = False
     # The handler's side: its newest upload for each key, and the timeout that it gives each wait.
     uploads: dict[str, Upload] = field(default_factory=dict)
     timeouts_ms: dict[Identity, int | None] = field(default_factory=dict)
@@ -174,6 +176,8 @@ class Execution:
     queued_ms: int = 0
     fired_ms: int = 0
     is_backfilled: bool = False
+    # A trigger has started it, or the dead letter that it replays.
+    is_triggered: bool = False
     has_missed_deadline: bool = False
     # The id is learned from the cluster.
     id: int = 0
@@ -230,7 +234,14 @@ class Execution:
 
     @property
     def signals(self) -> dict[str, bytes]:
-        return self.family.signals if self.job.recurs else self.job.signals
+        """The signals that were sent to it."""
+        return self.family.signals if self.job.recurs or self.is_triggered else self.job.signals
+
+    @property
+    def visible_signals(self) -> dict[str, bytes]:
+        shared = {} if self.strict or not self.family.journal else self.job.shared_signals
+        fitting = {name: value for name, (value, payload) in shared.items() if payload == self.payload}
+        return self.signals | fitting | self.signals
 
 
 @dataclass(eq=False)
@@ -295,6 +306,10 @@ class Job:
     # The execution that has spawned it, or that execution's replay.
     parent: Execution | None = None
     signals: dict[str, bytes] = field(default_factory=dict)
+    # The value of each signal to any run of a one-off, with that run's payload.
+    shared_signals: dict[str, tuple[bytes, str]] = field(default_factory=dict)
+    # The ended parents in its trees whose unfinished children count against its overlap policy.
+    orphaned: list[Execution] = field(default_factory=list)
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
@@ -324,8 +339,16 @@ class Job:
             one
             for job in (self, *self.predecessors)
             if job is self or not job.has_finished_retiring
-            for one in job.unfinished
+            for one in (*job.unfinished, *job.parents_of_orphans)
         ]
+
+    @property
+    def limits_overlap(self) -> bool:
+        return self.spec.overlap not in ("ALLOW", "UNSPECIFIED")
+
+    @property
+    def parents_of_orphans(self) -> list[Execution]:
+        return [one for one in self.orphaned if self.limits_overlap and one.family.unfinished and not one.is_removed]
 
     @property
     def is_backfilling(self) -> bool:

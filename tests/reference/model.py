@@ -250,7 +250,8 @@ class Model:
         return True
 
     def trigger(self, job: Job, time_ms: int, payload: str | None = None) -> None:
-        self._offer(Execution(job, time_ms, payload or "", payload is not None, self._deadline_ms(job, time_ms)))
+        deadline_ms = self._deadline_ms(job, time_ms)
+        self._offer(Execution(job, time_ms, payload or "", payload is not None, deadline_ms, is_triggered=True))
 
     # --- calendars and backfills ---
 
@@ -293,8 +294,7 @@ class Model:
     def _must_backfill_wait(self, job: Job) -> bool:
         successors = [one for one in self.present() if job in one.predecessors and not one.is_retired]
         return job.is_queue_paused or any(
-            one.state == "PAUSED"
-            or (one.spec.overlap not in ("ALLOW", "UNSPECIFIED") and (one.overlapping or one.queued))
+            one.state == "PAUSED" or (one.limits_overlap and (one.overlapping or one.queued))
             for one in (job, *successors)
         )
 
@@ -322,6 +322,7 @@ class Model:
             return False
         execution.is_resolved = True
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
+        fresh.is_triggered = execution.is_triggered
         fresh.progress = execution.progress if keep_progress else None
         self._start(replace(fresh, spec=replace(execution.spec, handler=execution.job.spec.handler), may_begin=False))
         return True
@@ -464,9 +465,12 @@ class Model:
                 self.drop_queued(earlier)
                 earlier.is_queue_paused = False
             for older in job.overlapping:
-                self._end(older, "CANCELLED")
+                self._displace(older)
         self._start(execution)
         return True
+
+    def _displace(self, older: Execution) -> None:
+        self._end(older, "CANCELLED")
 
     def _start(self, execution: Execution) -> None:
         self.started.append(execution)
@@ -623,7 +627,11 @@ class Model:
         for job in [job for job in among if job.is_retired and not (job.has_finished_retiring or job in self.spared)]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             if not any(
-                step.unfinished or step.is_backfilling or step.has_pending_run or (step.queued and not step.is_paused)
+                step.unfinished
+                or step.parents_of_orphans
+                or step.is_backfilling
+                or step.has_pending_run
+                or (step.queued and not step.is_paused)
                 for step in jobs
             ):
                 for step in jobs:

@@ -89,14 +89,18 @@ def wait(world: World, step: Step, parent: Execution) -> None:
     identity = family.resolved(drawn).identity
     timeout_ms = family.timeouts_ms.setdefault(identity, rng.choice((None, None, None, 0, 30_000, 100_000)))
     timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
+    request = child_pb2.CheckWaitRequest(
+        **_lease(world, parent), **drawn._asdict(), timeout=timeout, strict=parent.strict
+    )
+    if world.model.refuses_wait(parent, drawn, timeout_ms):
+        step.text += f", wait {tuple(drawn)} again"
+        expect(_call(world, "CheckWait", request), False, RULE)
+        return
     entry = world.model.check_wait(parent, drawn, timeout_ms)
     step.text += f", wait {tuple(drawn)} for {timeout} with strict={parent.strict} -> {entry.outcome}"
     has_failed_fast = drawn.fail_fast and (entry.failed_spawns or not {*entry.states} <= ENDS.keys())
     ended = "CHILD_FAILED" if has_failed_fast else "DONE"
     outcome = {"PENDING": "SUSPEND", "TIMED_OUT": "TIMED_OUT"}.get(entry.outcome, ended)
-    request = child_pb2.CheckWaitRequest(
-        **_lease(world, parent), **drawn._asdict(), timeout=timeout, strict=parent.strict
-    )
     for _ in range(rng.randint(1, 2)):
         expect(response := _call(world, "CheckWait", request), True, RULE)
         _compare("the outcome", child_pb2.WaitOutcome.Name(response.outcome), f"WAIT_OUTCOME_{outcome}")
@@ -190,9 +194,9 @@ def send_signal(world: World, step: Step) -> None:
     execution = rng.choice(known) if known and rng.random() < (0.9 if job.recurs else 0.3) else None
     name, value = rng.choice(_SIGNALS), rng.choice((b"password-1", b"password-2"))
     step.text, step.rule = f"signal {name} = {value} to {f'{execution.id} of ' if execution else ''}{job}", RULE
-    is_new = name not in (execution or job).signals
+    is_new = world.model.signal(job, execution, name, value)
     response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)
-    if expect(response, world.model.signal(job, execution, name, value), RULE):
+    if expect(response, is_new is not None, RULE):
         _compare("whether the signal is new", response, is_new)
         step.is_audited = is_new
 

@@ -28,6 +28,12 @@ class Trees(Journals):
             child.parent, child.next_ms = parent, sent_ms + ms(spec.delay)
             spawn.children.append(child)
 
+    def refuses_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> bool:
+        """Whether a strict handler repeats a wait that has returned a signal."""
+        journal = parent.family.journal
+        before = journal.get(wait._replace(repeat=wait.repeat - 1).identity)
+        return bool(parent.strict and timeout_ms != 0 and wait.identity not in journal and before and before.signal)
+
     def check_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> Entry:
         family = parent.family
         family.has_begun = True
@@ -66,7 +72,8 @@ class Trees(Journals):
                 entry.failed_spawns.append(spawn)
         entry.outcome = "FAILED" if entry.failed_spawns else "DONE"
         if wait.signal:
-            entry.signal, entry.value = next(one for one in parent.signals.items() if one[0] in wait.signals)
+            entry.signal, entry.value = next(one for one in parent.visible_signals.items() if one[0] in wait.signals)
+            family.may_be_warned = True
 
     def cancel_children(self, parent: Execution, key: str) -> None:
         self._record(parent, "CANCEL", key)
@@ -101,15 +108,22 @@ class Trees(Journals):
 
     # --- calls of users ---
 
-    def signal(self, job: Job, execution: Execution | None, name: str, value: bytes) -> bool:
-        if job.recurs and execution is None:
-            return False
-        signals = execution.signals if execution else job.signals
-        if name not in signals:
-            newest = execution or next(reversed(job.executions), None)
-            if job.is_cancelled or (newest and (newest.is_cut_off or not newest.is_open)):
-                return False
-        return signals.setdefault(name, value) == value
+    def signal(self, job: Job, execution: Execution | None, name: str, value: bytes) -> bool | None:
+        """Returns whether the signal is new, or None if it must be refused."""
+        if execution is None:
+            runs = [one for one in job.unfinished if not one.is_triggered] or job.unfinished
+            if job.recurs or len({one.payload for one in runs}) > 1:
+                return None
+            execution = next(iter(runs or job.executions[-1:] * job.has_fired), None)
+        signals, is_triggered = (execution or job).signals, execution and execution.is_triggered
+        has_ended = job.is_cancelled or (execution and (execution.is_cut_off or not execution.is_open))
+        if name in signals or has_ended:
+            return False if (execution.visible_signals if is_triggered else signals).get(name) == value else None
+        signals[name] = value
+        if not (job.recurs or (is_triggered and name in job.shared_signals)):
+            job.shared_signals.pop(name, None)
+            job.shared_signals[name] = value, (execution or job.spec).payload
+        return True
 
     def cancel(self, job: Job) -> bool:
         if job.refuses_cancel:
@@ -154,6 +168,8 @@ class Trees(Journals):
         if job.parent:
             job.parent.family.shown.discard(job)
             job.parent.family.handled.discard(job)
+        if job.ancestors and job.parent.state in ENDS:
+            self._note_orphans(job.parent)
         if afresh or (family.journal and fresh.payload != execution.payload):
             fresh.family = Family(signals=dict(family.signals))
             self._cancel_family(family)
@@ -200,16 +216,32 @@ class Trees(Journals):
 
     def _is_over(self, parent: Execution, wait: Wait) -> bool:
         if wait.signal:
-            return any(name in parent.signals for name in wait.signals)
+            return any(name in parent.visible_signals for name in wait.signals)
         spawns = parent.family.covered(wait)
         if wait.fail_fast and any(spawn.failed and not spawn.is_cancelled for spawn in spawns):
             return True
         return all(child.state in ENDS for spawn in spawns for child in spawn.children)
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
+        if state == "DEAD_LETTER" and execution.family.unfinished:
+            self._note_orphans(execution)
         super()._end(execution, state, counted_as)
         if state == "CANCELLED":
             self._cancel_family(execution.family)
+
+    def _note_orphans(self, parent: Execution) -> None:
+        root = [parent, *parent.job.ancestors][-1]
+        calls = [entry_type for entry_type, _, _ in root.family.journal]
+        if not root.strict and "WAIT" in (calls[-1:] if root.strict is None else calls):
+            root.family.may_be_warned = True
+        elif root.job.limits_overlap:
+            root.job.orphaned.append(parent)
+
+    def _displace(self, older: Execution) -> None:
+        if older.state in ENDS:
+            self._cancel_family(older.family)
+        else:
+            super()._displace(older)
 
     def _cancel_families(self, job: Job) -> None:
         for one in job.executions:

@@ -167,6 +167,10 @@ FAIR_SHARES = 6  # Leases divide slot time instead of starts, and the executions
 DEFERRED_TIMERS = 6  # Backfills and run timeouts wait while full disks suspend work.
 RELEASED_REQUEST_IDS = 6  # A generated request id is removed soon after its client has confirmed the response.
 
+ORPHANS_OVERLAP = 6  # An overlap policy counts a run until the children of its failed parents have ended.
+REPLAYS_KEEP_PLACE = 6  # A send waits behind a replay that continues earlier work, instead of being merged into it.
+SIGNALS_PER_RUN = 6  # A signal belongs to one run of its job, and a strict handler cannot wait for it again.
+
 HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has made progress or run for long.
 PROVEN_TIMEOUTS = 6  # Run timeouts and `max_elapsed` apply only to attempts that are known to have begun.
 STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all limits and keys until it stops.

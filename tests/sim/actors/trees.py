@@ -83,6 +83,7 @@ class TreeWorker(SimWorker):
         settled = yield from self._read_journal(leased)
         # The outcomes that this run has got since its last spawn. The next spawn makes them final.
         outcomes: list[JournalEntry] = []
+        has_signal = False
         for spawn in range(1, script.randint(1, 2) + 1):
             calls, has_fallback = script.randint(0, 2), script.random() < 0.7
             for repeat in range(calls):
@@ -104,7 +105,7 @@ class TreeWorker(SimWorker):
             kind = script.choice(("all", "all", "fail fast", "none", "cancel", *["signal"] * 3 * (depth == 0)))
             if kind == "cancel":
                 yield child_pb2.CancelChildrenRequest(**lease, spawn=spawn)
-            if kind in ("cancel", "none"):
+            if kind in ("cancel", "none") or (kind == "signal" and has_signal):
                 continue
             wait = child_pb2.CheckWaitRequest(**lease, timeout=script.choice((None, None, timedelta(seconds=2))))
             if kind == "signal":
@@ -121,6 +122,7 @@ class TreeWorker(SimWorker):
                 return "suspends"
             if wait.signal and response.outcome == child_pb2.WAIT_OUTCOME_DONE and int(response.value) != leased.job_id:
                 raise Violation(f"job {leased.job_id} got the signal of job {response.value}")
+            has_signal |= bool(wait.signal) and response.outcome == child_pb2.WAIT_OUTCOME_DONE
             outcomes.append(response.entry)
         return "returns"
 

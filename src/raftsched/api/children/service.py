@@ -184,7 +184,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             command.signal_job.job = request.id
         try:
             sent = await self._gate.submit(command, context)
-        except SignalConflict:
+        except SignalConflict as conflict:
+            request.execution_id = int(conflict.metadata.get("execution_id", request.execution_id))
             job = await self._gate.read(partial(_job_with_equal_signal, request), job_pb2.ReadOptions(), context)
             if job is None:
                 raise

@@ -24,6 +24,7 @@ from raftsched.state.queries.occurrences import OccurrencePosition, list_occurre
 from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.store import keys, rows
+from raftsched.store.executions import orphan_rows
 from raftsched.store.jobs import declared_keys, dormancy, predecessors, retirement_flags
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
@@ -56,7 +57,12 @@ def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
 
     unfinished = [record for record in recent if record.row.status not in TERMINAL]
     limits_overlap = job.profile.overlap != job_pb2.OVERLAP_POLICY_ALLOW or job.profile.overlap_limit
-    if limits_overlap and (unfinished or _has_predecessor_run(ctx, job)):
+    orphaned = _runs_with_orphans(ctx, job) if limits_overlap and not unfinished else []
+    if orphaned and last and reason_of(last[0]) == "OVERLAP":
+        summary = f"{last[0].summary} Execution {orphaned[0]} has ended, but has unfinished descendants"
+        remedy, command = "wait for them, or cancel them", f"execution tree {orphaned[0]}"
+        last[0].CopyFrom(make_explanation("OVERLAP", summary, remedy, command, blocking_execution_ids=orphaned))
+    if limits_overlap and (unfinished or orphaned or _has_predecessor_run(ctx, job)):
         remove_advice(found, "job trigger")
     if unfinished:
         in_progress = explain_execution(ctx, unfinished[0])
@@ -82,6 +88,12 @@ def explain_unfinished(ctx: ExplainContext, job: JobRecord) -> list[Explanation]
         if row is not None and row[rows.EXECUTION_STATUS] not in TERMINAL:
             return explain_execution(ctx, execution_record(ctx.view, number, row, {}))
     return []
+
+
+def _runs_with_orphans(ctx: ExplainContext, job: JobRecord) -> list[int]:
+    """Returns the oldest such run of the job, and of each job that it has replaced."""
+    jobs = keys.pack_id(job.id), *predecessors.predecessors_of(ctx.view, keys.pack_id(job.id))
+    return [run for one in jobs for run in islice(orphan_rows.runs(ctx.view, one), 1)]
 
 
 def _has_predecessor_run(ctx: ExplainContext, job: JobRecord) -> bool:

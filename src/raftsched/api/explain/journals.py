@@ -7,10 +7,9 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys
 from raftsched.store.environment import level_of
-from raftsched.store.executions import families, journals
+from raftsched.store.executions import families, journals, signal_rows
 from raftsched.store.executions.replays import keeps_payload
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import payloads
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -27,7 +26,8 @@ def explain_journal(ctx: ExplainContext, record: ExecutionRecord, subject: str) 
     found, command = [], f"execution journal {record.id}"
     if journal.warning:
         summary = f"{subject} may have lost or repeated work: {journal.warning}"
-        remedy = "check its effects and correct the handler; a strict handler would have failed instead"
+        remedy = "check its effects and correct the handler"
+        remedy += "; a strict handler would have failed instead" if journal.warning_token else ""
         found.append(make_explanation("JOURNAL_WARNING", summary, remedy, command))
     if not journal.is_replayed and (name := _late_signal(ctx, journal)):
         summary = f'the signal "{name}" reached {subject} after the wait for it had timed out'
@@ -47,7 +47,7 @@ def _late_signal(ctx: ExplainContext, journal: StoredJournal) -> str:
     recent = journals.entries(ctx.view, journal.id, max(0, journal.length - _RECENT_ENTRIES))
     last_waits = {name: one.entry for one in recent for name in one.entry.signals}
     missed = (name for name, wait in last_waits.items() if wait.outcome == JOURNAL_OUTCOME_TIMED_OUT and wait.handled)
-    return next((name for name in missed if families.signal_of(ctx.view, family.job, family.id, name)), "")
+    return next((name for name in missed if signal_rows.find(ctx.view, family.job, family, name)), "")
 
 
 def flow_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) -> tuple[str, str] | None:
@@ -82,9 +82,7 @@ def _has_new_payload(ctx: ExplainContext, record: ExecutionRecord, journal: Stor
     (execution_row,) = ExecutionReader(ctx.view).get_all([keys.pack_id(record.id)])
     if keeps_payload(level_of(ctx.view), execution_row):
         return False
-    table, key = ctx.view.tables.payloads, keys.pack_id(record.row.job)
-    digest = payloads.stored_digest(ctx.view, table, key) or keys.digest_key((ctx.view.get(table, key) or b"",))
-    return journal.payload_digest != digest
+    return journal.payload_digest != signal_rows.job_digest(ctx.view, record.row.job)
 
 
 def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:

@@ -15,7 +15,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.commands.fire import fire_created
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, spawning, waiting
+from raftsched.state.rules.children import cancelling, orphans, spawning, waiting
 from raftsched.state.rules.creation.checks import check_profiles
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.retention import kept_children
@@ -79,6 +79,7 @@ def _create_page(context: ApplyContext, upload: int, value: bytes) -> None:
 def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
     waiting.recheck(context, family, value)
     holders.recheck(context, family)
+    orphans.recheck(context, family)
 
 
 def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
@@ -178,6 +179,7 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, budget: Budge
             return following
         kept_children.remove_journal(context, journal)
     holders.end_family(context, family.id)
+    orphans.unlist(context, family.id)
     writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))
     ranges = list(islice(families.ranges(writer, family.id), AT_ONCE))
     for children in ranges:

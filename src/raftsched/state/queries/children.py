@@ -15,7 +15,7 @@ from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import families, shared_attempts, trees
+from raftsched.store.executions import families, shared_attempts, signal_rows, trees
 from raftsched.store.executions.families import Counts, Family, Spawn, Wait
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
@@ -95,8 +95,8 @@ def find_signal(view: View, job: int, execution: int, name: str) -> tuple[int, b
         if execution_row is None:
             return None
         job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(view, execution)
-    signal = families.signal_of(view, job, family.id if family else 0, name)
-    return (job, signal) if signal else None
+    seen = signal_rows.find(view, job, family, name)
+    return (job, signal_rows.value_at(view, seen.key)) if seen else None
 
 
 def list_children(

@@ -13,8 +13,6 @@ A family's id is that of its first execution, and stays the same over replays. T
     BY_JOB, parent job u64, family u64 -> empty
     BY_CHILD, last job of the range u64 -> ChildRange
     WAIT, parent job u64, family u64 -> Wait
-    SIGNAL, job u64, family u64 (0: a one-off job's own), hash of the name -> encoding u8, value
-    the key of a signal, ARRIVAL -> a number u64 that grows with each signal, from level 5 on
     SUPERSEDED, execution u64 -> empty: a child's dead letter that bulk replays skip, although its family is removed
     PAGE, Upload.id u64, offset u32 -> time of arrival u64, internal.v1.Command with `create_jobs` and `trace`
 
@@ -24,7 +22,7 @@ Three more kinds are queues of deferred work:
     TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
     TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
 
-family_walks.py describes WALK, and its queue TO_WALK. journals.py describes the rows of journals.
+family_walks.py describes WALK, and its queue TO_WALK. journals.py, signal_rows.py and orphan_rows.py describe the rest.
 """
 
 import json
@@ -42,7 +40,8 @@ from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
-WALK, ARRIVAL = b"K", b"a"
+RECEIVED, ROOT = b"g", b"o"
+WALK, TRIGGERED, ORPHANS = b"K", b"T", b"O"
 JOURNAL_OF, JOURNAL, BY_LEASE, SUPERSEDED = b"H", b"N", b"L", b"D"
 # The queues sort last, so one seek shows whether there is any work.
 TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", b"z"
@@ -389,23 +388,3 @@ def wait_under(reader: Reads, execution: int, token: int) -> Wait | None:
     family = of_execution(reader, execution)
     wait = wait_of(reader, family) if family else None
     return wait if wait and wait.token == token else None
-
-
-def signal_of(reader: Reads, job: int, family: int, name: str) -> bytes | None:
-    """Returns the stored signal of this name that was sent to the family, or else to its job."""
-    return _signal_row(reader, job, family, hashed(name))
-
-
-def first_signal(reader: Reads, family: Family, names: Sequence[str]) -> tuple[str, bytes] | None:
-    """Returns the name and the stored value of the signal that came first. Those from level 4 rank by `names`."""
-    exists, owners = reader.cursor(reader.tables.families).set_key, (family.id, 0)
-    came = [name for name in names if any(exists(key_of(SIGNAL, family.job, one) + hashed(name)) for one in owners)]
-    if not came:
-        return None
-    first = min(came, key=lambda name: _signal_row(reader, family.job, family.id, hashed(name) + ARRIVAL) or b"")
-    return first, signal_of(reader, family.job, family.id, first) or b""
-
-
-def _signal_row(reader: Reads, job: int, family: int, tail: bytes) -> bytes | None:
-    table = reader.tables.families
-    return reader.get(table, key_of(SIGNAL, job, family) + tail) or reader.get(table, key_of(SIGNAL, job, 0) + tail)

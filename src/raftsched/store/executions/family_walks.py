@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reader
-from raftsched.store.executions.families import TO_WALK, WALK, key_of, scan
+from raftsched.store.executions.families import TO_WALK, WALK, Family, key_of, put, scan
 from raftsched.store.writer import Writer
 
 _KEY = struct.Struct(">cBQI")
@@ -69,3 +69,11 @@ def any_exists(writer: Writer) -> bool:
 
 def exists(writer: Writer, action: Action, subject: int) -> bool:
     return any(scan(writer, Walk(action, subject).key[:-_SPAWN_BYTES]))
+
+
+def cancel(writer: Writer, index: int, family: Family) -> None:
+    """Flags the family as cancelled, and begins the walk over its children. Harmless to repeat."""
+    if not family.cancelled:
+        put(writer, family._replace(cancelled=True))
+        if family.children:
+            begin(writer, index, Walk(Action.CANCEL, family.id))

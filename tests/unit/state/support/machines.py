@@ -36,6 +36,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.queues import limit_rows, outlier_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
+from raftsched.v1.execution_pb2 import EXECUTION_CAUSE_REPLAY
 from tests.unit.levels import raise_level
 from tests.unit.state.support.due_entries import due_entries
 from tests.unit.state.support.interned import check_interned
@@ -446,9 +447,9 @@ class Node:
             assert {key_rows.of_job(view, keys.pack_id(job)).digest for job in own} == {digest}
             if len(own) > 1:
                 first, second = (jobs[job].last_execution for job in own)
-                assert executions[first].token
+                assert executions[first].token or executions[first].cause == EXECUTION_CAUSE_REPLAY
                 behind.add(second)
-            elif key_holders.job_ahead(view, own[0]):
+            if key_holders.job_ahead(view, own[0]):
                 held.add(jobs[own[0]].last_execution)
         behind |= {number for number in held if number and not executions[number].token}
         assert behind - {0} == {

@@ -28,7 +28,7 @@ Invariants:
   waits to evaluate again.
 * A command that may end a wait, such as a child's Ack, only adds to that queue. Parents wake or end after the entry's
   last command, so no rule finds an execution changed that it has just read.
-* A parent that has ended has no wait and no upload. Its children are still counted.
+* A parent that has ended has no wait and no upload. Its children are still counted (orphans.py).
 * Nothing below a cancelled family or spawn is leased, woken or replayed (cancelling.py).
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
   longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.

@@ -34,10 +34,7 @@ _SINGLE_COST = 8
 
 
 def cancel_family(context: ApplyContext, family: Family) -> None:
-    if not family.cancelled:
-        families.put(context.writer, family._replace(cancelled=True))
-        if family.children:
-            family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id))
+    family_walks.cancel(context.writer, context.index, family)
 
 
 def cancel_parent(context: ApplyContext, family: Family) -> None:

@@ -7,7 +7,7 @@ import numpy as np
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.children import cancelling, parents, spawning
+from raftsched.state.rules.children import cancelling, orphans, parents, spawning
 from raftsched.state.rules.retention import kept_children
 from raftsched.store.executions import families
 
@@ -28,4 +28,6 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
         spawning.discard_uploads(context, family)
         if status == ExecutionState.CANCELLED:
             cancelling.cancel_family(context, family)
+        elif status == ExecutionState.DEAD_LETTER:
+            orphans.on_parent_ended(context, family)
         kept_children.release(context, family)

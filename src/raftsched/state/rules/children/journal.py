@@ -112,6 +112,13 @@ def record(context: ApplyContext, execution: int, token: int, execution_row: byt
         Run(context, execution, token, execution_row).record(entry)
 
 
+def warn(context: ApplyContext, journal: StoredJournal, text: str) -> None:
+    """Stores a warning of the cluster's own, unless the journal has one. Unlike a worker's, it affects no attempts."""
+    if not journal.warning:
+        journal.warning = text
+        journals.put(context.writer, journal)
+
+
 def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) -> None:
     """Flags as handled the failures that the run under this lease has got. Call when it goes on, or returns."""
     writer = context.writer

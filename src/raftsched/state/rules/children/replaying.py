@@ -6,12 +6,12 @@ the failures that the handler has not gone past. One that starts afresh gets onl
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, parents
+from raftsched.state.rules.children import cancelling, orphans, parents
 from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
 from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, journals, trees
+from raftsched.store.executions import families, family_walks, journals, signal_rows, trees
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.executions.replays import is_finished
@@ -28,6 +28,8 @@ def on_replayed(context: ApplyContext, execution: int, execution_row: bytes, rep
     """Updates the journals and families after a dead letter was replayed. A changed payload implies `afresh`."""
     writer = context.writer
     _count_as_unfinished(context, rows.number_at(execution_row, rows.EXECUTION_JOB))
+    if signal_rows.is_triggered(writer, execution):
+        signal_rows.set_triggered(writer, replay)
     if journals.of_execution(writer, execution) or journals.predates_journals(writer, execution):
         journal = journal_for(context, execution, execution_row)
         (replay_row,) = context.executions.get_all([keys.pack_id(replay)])
@@ -51,10 +53,11 @@ def _count_as_unfinished(context: ApplyContext, job: int) -> None:
     writer = context.writer
     if siblings := families.range_of(writer, job):
         # A parent that has ended cannot get the failures anew, so those of the siblings stay handled.
-        is_open = trees.is_open(context.executions, families.get(writer, siblings.family))
+        is_open = trees.is_open(context.executions, family := families.get(writer, siblings.family))
         if is_open and (journal := trees.journal_that_handled(writer, job)):
             unhandle_spawn(context, journal, families.get_spawn(writer, siblings.family, siblings.spawn))
         families.count_replay(writer, siblings, job)
+        orphans.on_child_replayed(context, family)
 
 
 def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int) -> None:
@@ -87,7 +90,7 @@ def _continue_family(context: ApplyContext, family: Family, replay: int) -> None
 def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:
     cancelling.cancel_family(context, family)
     kept_children.release(context, family)
-    # The signals of a recurring job's execution belong to its family, and their senders will not send them again.
+    # The signals of a recurring or triggered run belong to its family, and their senders will not send them again.
     old, new = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, replay))
     for key, value in list(families.scan(context.writer, old)):
         parents.keep(context, Family(replay, family.job, replay, family.depth))

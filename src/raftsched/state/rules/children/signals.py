@@ -1,7 +1,11 @@
 """Stores signals: named values that an execution can wait for.
 
-A one-off's signals belong to its job, so they can arrive before it fires. Each execution of a recurring job has its
-own, in its family. Either way, a replay sees them too.
+A signal is sent to one run, whose replays see it too. The signals of a one-off's scheduled run belong to its job, so
+they can arrive before it fires. Each execution of a recurring job has its own, in its family. From level 6 on, so does
+each triggered run of a one-off. store/executions/signal_rows.py has the rows.
+
+A handler that is not strict may rely on one signal for all runs of a one-off. So the job keeps a copy of a triggered
+run's signal, if it has none of that name. Such a handler sees the job's signals that were sent for an equal payload.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -11,13 +15,19 @@ from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Signalled
 from raftsched.state.rules.children import parents
+from raftsched.state.rules.children.journal import Run, warn
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, trees
+from raftsched.store.executions import families, journals, signal_rows, trees
+from raftsched.store.executions.families import Family, Wait
 from raftsched.store.executions.replays import latest_replay
+from raftsched.store.executions.signal_rows import Receiver
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 
 _ENCODING_MAX = 0xFF
+_SET_ONCE = "A signal is set once, so give each round its own name, such as 'review-2'."
 
 
 def check_name(name: str) -> None:
@@ -27,7 +37,7 @@ def check_name(name: str) -> None:
 
 def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> Signalled:
     """Stores a signal. Raises InvalidField, JobNotFound, ExecutionNotFound, SignalConflict or JobStateForbids."""
-    writer, table = context.writer, context.tables.families
+    writer = context.writer
     value = _stored_value(command)
     execution, execution_row = latest_replay(context.executions, command.execution) if command.execution else (0, None)
     if execution and execution_row is None:
@@ -35,32 +45,101 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     job = keys.unpack_id(execution_row[rows.EXECUTION_JOB]) if execution_row else command.job
     if (job_row := job_table.get(writer, keys.pack_id(job))) is None:
         raise JobNotFound(job=str(job))
-    family = None
-    if is_recurring(writer, keys.pack_id(job), job_row):
-        if execution_row is None:
-            raise InvalidField("is required for a recurring job: signal one of its executions", field="execution_id")
-        family = parents.family_for(context, execution, execution_row)
-    owner = family.id if family else 0
-    if known := families.signal_of(writer, job, owner, command.signal):
-        if known != value:
-            raise SignalConflict(field="signal", signal=command.signal)
+    recurs = is_recurring(writer, keys.pack_id(job), job_row)
+    if recurs and execution_row is None:
+        raise InvalidField("is required for a recurring job: signal one of its executions", field="execution_id")
+    if execution_row is None and context.level >= levels.SIGNALS_PER_RUN:
+        execution, execution_row = _current_run(context, job, job_row)
+    is_triggered = signal_rows.is_triggered(writer, execution)
+    family = (
+        parents.family_for(context, execution, execution_row) if execution_row and (recurs or is_triggered) else None
+    )
+    seen = signal_rows.find(writer, job, family, command.signal)
+    if seen and not (seen.is_shared and _can_run(context, job_row, execution)):
+        if signal_rows.value_at(writer, seen.key) != value:
+            run = {"execution_id": str(execution)} if is_triggered else {}
+            raise SignalConflict(field="signal", signal=command.signal, **run)
         return Signalled(job, existed=True)
     if not _can_run(context, job_row, execution):
-        raise JobStateForbids(f"The {'execution' if execution else 'job'} has ended, so it takes no more signals.")
-    prefix = families.key_of(families.SIGNAL, job, owner)
-    signal_key = prefix + families.hashed(command.signal)
-    if sum(len(key) == len(signal_key) for key in families.scan_keys(writer, prefix)) >= (limit := limits.SIGNALS_MAX):
+        subject = "execution" if command.execution else "job"
+        raise JobStateForbids(f"The {subject} has ended, so it takes no more signals.")
+    if _is_full(context, key := signal_rows.signal_key(job, family.id if family else 0, command.signal)):
+        limit = limits.SIGNALS_MAX
         raise InvalidField(f"a job takes at most {limit} signals", field="signal", limit=str(limit))
 
     if family:
         parents.keep(context, family)
-    writer.put(table, signal_key, value)
-    if context.level >= levels.JOURNALS:
-        writer.put(table, signal_key + families.ARRIVAL, keys.pack_id(context.token))
-    waits = families.wait_key(family) if family else families.key_of(families.WAIT, job)
+    receiver = None
+    if context.level >= levels.SIGNALS_PER_RUN:
+        digest = execution_row and journals.payload_digest(writer, execution, execution_row)
+        receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
+    _put(context, key, value, receiver)
+    of_job = signal_rows.signal_key(job, 0, command.signal)
+    if is_triggered and not (signal_rows.exists(writer, of_job) or _is_full(context, of_job)):
+        _put(context, of_job, value, receiver)
+    waits = families.wait_key(family) if family and recurs else families.key_of(families.WAIT, job)
     for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
+
+
+def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, bytes | None]:
+    """Returns the execution that gets a signal to a one-off; 0 for one that has yet to fire. Raises InvalidField."""
+    writer = context.writer
+    runs = [(keys.unpack_id(key), row) for key, row in unfinished.in_flight(context, keys.pack_id(job), job_row)[0]]
+    if not runs:
+        last = rows.number_at(job_row, rows.JOB_LAST_EXECUTION) if job_row[rows.JOB_STATE] == rows.JOB_FIRED else 0
+        return last, context.executions.get(keys.pack_id(last)) if last else None
+    if scheduled := next((run for run in runs if not signal_rows.is_triggered(writer, run[0])), None):
+        return scheduled
+    budget, digest = Budget(writer), journals.payload_digest(writer, *runs[0])
+    if any(budget.is_spent or journals.payload_digest(writer, *run) != digest for run in runs[1:]):
+        problem = "is required while several triggered runs are unfinished: signal one of these executions"
+        raise InvalidField(problem, field="execution_id")
+    return runs[0]
+
+
+def _is_full(context: ApplyContext, key: bytes) -> bool:
+    """Whether the job or the family has no room for a signal with this key."""
+    others = families.scan_keys(context.writer, key[: len(families.key_of(families.SIGNAL, 0, 0))])
+    return sum(len(other) == len(key) and other != key for other in others) >= limits.SIGNALS_MAX
+
+
+def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver | None) -> None:
+    writer, table = context.writer, context.tables.families
+    writer.put(table, key, value)
+    if context.level >= levels.JOURNALS:
+        writer.put(table, key + signal_rows.ARRIVAL, keys.pack_id(context.token))
+    if receiver:
+        writer.put(table, key + signal_rows.RECEIVER, receiver.pack())
+
+
+def refuse_repeat(context: ApplyContext, run: Run, wait: Wait) -> None:
+    """Raises InvalidField if the same wait has returned a signal before, so that a loop would never suspend.
+
+    A wait with a timeout of zero only asks whether a signal has come, and may be repeated.
+    """
+    if context.level < levels.SIGNALS_PER_RUN or not wait.repeat or wait.deadline_ms == wait.began_ms:
+        return
+    if (before := run.find(wait._replace(repeat=wait.repeat - 1).identity)) and (name := before.entry.signal):
+        raise InvalidField(f'this wait has already returned the signal "{name}". {_SET_ONCE}', field="signal")
+
+
+def on_received(context: ApplyContext, run: Run, family: Family, wait: Wait, name: str) -> None:
+    """Notes that a wait returns this signal, and warns if its sender may not have meant it for that wait."""
+    writer = context.writer
+    if context.level < levels.SIGNALS_PER_RUN or (seen := signal_rows.find(writer, family.job, family, name)) is None:
+        return
+    received, receiver = signal_rows.received_key(family, name), signal_rows.receiver_at(writer, seen.key)
+    got = f'A wait has returned the signal "{name}"'
+    if seen.is_shared:
+        warn(context, run.journal, f"{got}, which was sent to another run. A strict handler waits for its own.")
+    elif receiver and receiver.payload_digest != run.journal.payload_digest:
+        warn(context, run.journal, f"{got}, which was sent for another payload. A new job waits for its own.")
+    # After a wait for several signals, a handler may well wait once for one of them.
+    elif (wait.repeat or wait.other_signals) and signal_rows.exists(writer, received):
+        warn(context, run.journal, f"{got} a second time. {_SET_ONCE}")
+    writer.put(context.tables.families, received, b"")
 
 
 def _stored_value(command: command_pb2.SignalJob) -> bytes:

@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import parents, waiting
+from raftsched.state.rules.children import parents, signals, waiting
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
@@ -45,6 +45,8 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     stored = run.find(wait.identity)
     if stored is None:
         run.check_room()
+        if command.strict:
+            signals.refuse_repeat(context, run, wait)
     elif stored.entry.outcome == JOURNAL_OUTCOME_DONE or stored.entry.handled:
         return _result(stored.entry)
 
@@ -116,6 +118,8 @@ def _decide(context: ApplyContext, run: Run, family: Family, wait: Wait, entry: 
         entry.outcome = JOURNAL_OUTCOME_FAILED if entry.failed_spawns else JOURNAL_OUTCOME_DONE
         entry.signal, entry.value = checked.signal, checked.value
         entry.encoding = checked.encoding  # type: ignore[assignment]
+        if checked.signal:
+            signals.on_received(context, run, family, wait, checked.signal)
     elif wait.deadline_ms <= context.now_ms:
         entry.outcome = JOURNAL_OUTCOME_TIMED_OUT
     else:

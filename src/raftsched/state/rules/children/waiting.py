@@ -14,7 +14,7 @@ from raftsched.state.rules.children import returning, signals
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, journals, trees
+from raftsched.store.executions import families, journals, signal_rows, trees
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 from raftsched.v1.child_pb2 import (
     JOURNAL_OUTCOME_PENDING,
@@ -77,10 +77,10 @@ def evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequence
     """Returns the outcome by the present counts and signals, whatever the deadline."""
     counts = Counts.of(spawns)
     if wait.signal:
-        if first := families.first_signal(context.writer, family, wait.signals):
-            context.writer.read_bytes += len(first[1])
-            name, stored = first
-            return WaitChecked(WAIT_OUTCOME_DONE, counts, stored[1:], stored[0], name)
+        if seen := signal_rows.first(context.writer, family, wait.signals):
+            stored = signal_rows.value_at(context.writer, seen.key)
+            context.writer.read_bytes += len(stored)
+            return WaitChecked(WAIT_OUTCOME_DONE, counts, stored[1:], stored[0], seen.name)
     elif wait.is_for_nothing:
         return WaitChecked(WAIT_OUTCOME_DONE, counts)
     elif not (family.replaying or trees.is_cancelled(context.writer, context.executions, family)):

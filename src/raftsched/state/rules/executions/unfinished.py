@@ -4,7 +4,7 @@ A job is *tracked* in that table if its overlap policy must count or find them a
 (Profile.tracks_unfinished). A job is also tracked temporarily, in `context.tracked`, while it has unfinished executions
 that its policy does not expect, as after a replay or a change of policy. An untracked job with the overlap policy SKIP
 can have only its newest execution unfinished. For any other untracked job, the history (the linked list of its
-executions) is searched.
+executions) is searched. A job with orphans (children/orphans.py) is tracked too.
 """
 
 from raftsched.model import levels, limits
@@ -12,6 +12,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
+from raftsched.store.executions import orphan_rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import has_at_least
 
@@ -98,6 +99,10 @@ def count_reaches(context: ApplyContext, packed_job: bytes, count: int) -> bool:
     return has_at_least(context.writer, context.tables.unfinished, packed_job, count)
 
 
+def has_orphans(context: ApplyContext, packed_job: bytes) -> bool:
+    return packed_job in context.tracked and any(orphan_rows.below(context.writer, packed_job))
+
+
 def add(context: ApplyContext, packed_job: bytes, execution_key: bytes) -> None:
     context.writer.put(context.tables.unfinished, keys.unfinished(packed_job, execution_key), b"")
 
@@ -108,7 +113,7 @@ def remove(context: ApplyContext, packed_job: bytes, execution_key: bytes) -> bo
 
 
 def track(context: ApplyContext, packed_job: bytes) -> None:
-    """Tracks the job, regardless of its overlap policy, until it has no unfinished execution."""
+    """Tracks the job, regardless of its overlap policy, until it has no unfinished execution and no orphans."""
     if packed_job not in context.tracked:
         context.writer.put(context.tables.meta, meta_keys.META_TRACKED + packed_job, b"")
         context.tracked.add(packed_job)

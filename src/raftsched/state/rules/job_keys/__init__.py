@@ -18,14 +18,17 @@ Each send is decided by its own settings, in the command's order (decision.py). 
 A replay cannot take new values, because it inherits the children and the progress that the old ones produced.
 While it waits, the replay of a newer job also cancels it (commands/dead_letters.py).
 
+From level 6 on, a replay that *continues* a journal or progress counts as begun for a send with if_waiting=keep, since
+it may never read again what the sender has changed. If that needs a third place, the send cancels the replay.
+
 From level 5 on, a job that has ended stays ahead of the waiting job while its handler is stopping, or a descendant is
 unfinished (holders.py). It has no place and absorbs no send, and if_running=replace cancels those descendants.
 outdating.py records the dead letters that a bulk replay must skip.
 
 Invariants:
 
-* A key's row (store/jobs/key_rows.py) lists exactly its unfinished jobs. If there are two, the first has begun and the
-  second waits. Nothing about a key is in memory.
+* A key's row (store/jobs/key_rows.py) lists exactly its unfinished jobs. If there are two, the first has begun or
+  continues, and the second waits. Nothing about a key is in memory.
 * A job with a key has at most one unfinished execution, which is its newest.
 * A waiting job's execution is *deferred* while another job is ahead of it, or while its time has not come. It is then
   SNOOZED without ever having been leased. Its entry in the due index is at NEVER_MS exactly if a job is ahead.

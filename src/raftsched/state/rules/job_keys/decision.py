@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.model import levels
 from raftsched.model.errors import PermissionDenied
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
@@ -11,6 +12,7 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.job_keys import holders, places
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import journals
 from raftsched.store.executions.families import Family
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.store.jobs.declarations import with_prefix
@@ -54,6 +56,8 @@ class Occupant:
     is_past_deadline: bool = False
     has_begun: bool = False
     is_replay: bool = False
+    # It waits as a replay that has its dead letter's journal or progress.
+    continues: bool = False
     # The rows from before the command; empty if there was none.
     job_row: bytes = b""
     execution_row: bytes = b""
@@ -102,6 +106,10 @@ def _stored(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_
         one.queues += (context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source.queue,)
         one.is_past_deadline = start_deadline.has_expired(context, execution_row)
         one.has_begun, one.is_replay = places.has_begun(execution_row), rows.cause_of(execution_row) != 0
+        if one.is_replay and not one.has_begun and context.level >= levels.REPLAYS_KEEP_PLACE:
+            replay = job_row[rows.JOB_LAST_EXECUTION]
+            has_progress = context.writer.get(context.tables.progress, replay) is not None
+            one.continues = has_progress or journals.of_execution(context.writer, keys.unpack_id(replay)) is not None
     else:
         time_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
         one.is_past_deadline = start_deadline.has_passed(context, profile, time_ms, 0)
@@ -186,6 +194,9 @@ class Decision:
         """Removes the jobs that a send ends from `occupants`, and returns the job into which it is merged, if any."""
         for one in occupants[:]:
             cancels = policy.if_running == IF_RUNNING_REPLACE if one.has_begun else one.is_replay and policy.replaces
+            if one.continues and policy.if_running != IF_RUNNING_SKIP:
+                # Behind another job, the replay has the only place in which the send could wait.
+                cancels |= policy.if_running == IF_RUNNING_REPLACE or one is not occupants[0]
             if cancels:
                 one.require_queues(policy.queues)
             if cancels or one.is_past_deadline:
@@ -194,7 +205,7 @@ class Decision:
         if not occupants:
             return None
         last = occupants[-1]
-        if last.has_begun and (
+        if (last.has_begun or last.continues) and (
             policy.if_running != IF_RUNNING_SKIP or last.execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
         ):
             return None

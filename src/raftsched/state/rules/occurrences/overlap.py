@@ -3,10 +3,11 @@
 Under SKIP the occurrence is skipped, and under QUEUE it waits in the overlap queue. Under ALLOW it starts, up to an
 optional limit. Under REPLACE it cancels those executions and starts. The executions of a job's predecessors (retiring
 jobs that it has replaced) count too; see predecessor_runs.py. A replay ignores the policy because a person asked for
-it, but counts as unfinished for later occurrences.
+it, but counts as unfinished for later occurrences. So does an ended run with orphans; see children/orphans.py.
 """
 
 from dataclasses import dataclass
+from itertools import islice
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
@@ -20,8 +21,9 @@ from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
+from raftsched.store.executions import families, family_walks, orphan_rows, signal_rows
 from raftsched.store.jobs import job_table, movable_payloads, payloads
-from raftsched.store.jobs.dependency_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind, is_recurring
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
 # The most unfinished executions that one occurrence cancels under REPLACE. A job can have more only through replays and
@@ -88,6 +90,9 @@ def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
     """Whether the policy would skip an occurrence now, for too many unfinished executions or a full queue."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     inherited = len(predecessor_runs.inherited_executions(context, packed_job))
+    for owner in _jobs_with_orphans(context, packed_job):
+        runs = islice(orphan_rows.runs(context.writer, owner), settings.overlap_limit or 1)
+        inherited += sum(not _is_unfinished(context, keys.pack_id(run)) for run in runs)
     if settings.overlap == _SKIP:
         return (
             inherited > 0 or packed_job in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
@@ -98,6 +103,18 @@ def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
     if settings.overlap == _QUEUE:
         return overlap_queue.length_reaches(context, packed_job, settings.overlap_limit)
     return False
+
+
+def is_limited(settings: Profile) -> bool:
+    """Whether an unfinished execution can matter to the next occurrence."""
+    return settings.tracks_unfinished or settings.overlap == _SKIP
+
+
+def track(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    """Tracks a job whose policy `is_limited`. Only its newest execution can be missing from its list."""
+    unfinished.track(context, packed_job)
+    if _is_unfinished(context, newest := job_row[rows.JOB_LAST_EXECUTION]):
+        unfinished.add(context, packed_job, newest)
 
 
 def would_interfere(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
@@ -176,7 +193,7 @@ def policy_changed(context: ApplyContext, packed_job: bytes, before: bytes, job_
     QUEUE, the queued occurrences are recorded as skipped.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    matters = settings.tracks_unfinished or settings.overlap == _SKIP
+    matters = is_limited(settings)
     found, has_more = unfinished.in_flight(context, packed_job, before) if matters else ([], False)
     if has_more:
         unfinished.require_history_search(context, packed_job)
@@ -199,6 +216,8 @@ def policy_changed(context: ApplyContext, packed_job: bytes, before: bytes, job_
         unfinished.add(context, packed_job, execution_key)
     if not known:
         unfinished.track(context, packed_job)
+    if any(orphan_rows.below(context.writer, packed_job)):
+        track(context, packed_job, job_row)
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
@@ -219,9 +238,14 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
             unfinished.remove(context, packed_job, execution_key)
             jobs[packed_job] = None
     for packed_job in jobs:
-        if not unfinished.of_job(context, packed_job, 1):
-            unfinished.untrack(context, packed_job)
-            start_next_queued(context, packed_job)
+        continue_if_idle(context, packed_job)
+
+
+def continue_if_idle(context: ApplyContext, packed_job: bytes) -> None:
+    """Ends the tracking of a job that has no work left, and starts its next queued occurrence."""
+    if not (unfinished.of_job(context, packed_job, 1) or unfinished.has_orphans(context, packed_job)):
+        unfinished.untrack(context, packed_job)
+        start_next_queued(context, packed_job)
 
 
 def _must_wait(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
@@ -239,7 +263,19 @@ def _must_wait(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
 
 
 def _is_busy(context: ApplyContext, packed_job: bytes) -> bool:
-    return bool(unfinished.of_job(context, packed_job, 1) or predecessor_runs.inherited_executions(context, packed_job))
+    return bool(
+        unfinished.of_job(context, packed_job, 1)
+        or predecessor_runs.inherited_executions(context, packed_job)
+        or _jobs_with_orphans(context, packed_job)
+    )
+
+
+def _jobs_with_orphans(context: ApplyContext, packed_job: bytes) -> list[bytes]:
+    """Returns those of the job and its predecessors that have orphans."""
+    if not context.tracked:
+        return []
+    jobs = packed_job, *dict(predecessor_runs.linked_predecessors(context, packed_job))
+    return [one for one in jobs if unfinished.has_orphans(context, one)]
 
 
 def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
@@ -250,7 +286,7 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 
 
 def _replace(context: ApplyContext, packed_job: bytes) -> bool:
-    """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
+    """Cancels the executions and orphans of the job and its predecessors; returns whether it found an execution."""
     # The predecessors' queues are emptied first, or cancelling an execution would start their next occurrence.
     for earlier in predecessor_runs.linked_predecessors(context, packed_job):
         skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
@@ -259,6 +295,9 @@ def _replace(context: ApplyContext, packed_job: bytes) -> bool:
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
+    for owner in _jobs_with_orphans(context, packed_job):
+        for family in list(islice(orphan_rows.below(context.writer, owner), REPLACE_AT_ONCE)):
+            family_walks.cancel(context.writer, context.index, families.get(context.writer, family))
     return bool(execution_keys)
 
 
@@ -290,6 +329,9 @@ def _spawn(
         unfinished.track(context, packed_job)
         unfinished.add(context, packed_job, before)
         unfinished.add(context, packed_job, execution_key)
+    has_own_signals = cause == execution_pb2.EXECUTION_CAUSE_TRIGGER and context.level >= levels.SIGNALS_PER_RUN
+    if has_own_signals and not is_recurring(context.writer, packed_job, job_row):
+        signal_rows.set_triggered(context.writer, keys.unpack_id(execution_key))
     if cause not in _OF_SCHEDULE:
         context.writer.put(
             context.tables.extras, keys.extra_out_of_order(packed_job, scheduled_for_ms, execution_key), b""

@@ -43,7 +43,8 @@ def linked_predecessors(context: ApplyContext, packed_job: bytes) -> list[tuple[
 def has_stalled_queue(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether the job has queued occurrences that may be waiting for something other than the job's executions.
 
-    They may wait for a linked predecessor's executions or, if the job is COMPLETED and was paused, for a resume.
+    They may wait for a linked predecessor's executions, for orphans or, if the job is COMPLETED and paused, a resume.
     """
     may_wait = packed_job in context.successors or completed_pause.is_paused(context, packed_job)
+    may_wait = may_wait or unfinished.has_orphans(context, packed_job)
     return may_wait and overlap_queue.length_reaches(context, packed_job, 1)

@@ -75,10 +75,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
     only one seek per profile.
     """
     for _, execution_row in ended.items if context.successors else ():
-        for successor in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
-            # If an operation is about to pause, cancel or delete the successor, the occurrence must not start first.
-            if _STOPPING.isdisjoint(operation_actions(context.writer, workflows.workflow_of(context, successor))):
-                overlap.start_next_queued(context, successor)
+        start_queued_successors(context, execution_row[rows.EXECUTION_JOB])
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
     if not writer.has_rows(table, prefix):
         return
@@ -89,10 +86,17 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         operation_queue.enqueue(context, operation_queue.load(context, key))
 
 
+def start_queued_successors(context: ApplyContext, packed_job: bytes) -> None:
+    for successor in predecessor_runs.linked_successors(context, packed_job):
+        # If an operation is about to pause, cancel or delete the successor, the occurrence must not start first.
+        if _STOPPING.isdisjoint(operation_actions(context.writer, workflows.workflow_of(context, successor))):
+            overlap.start_next_queued(context, successor)
+
+
 def suspend_if_busy(
     context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes, job_row: bytes
 ) -> bool:
-    """Suspends the retirement if the job has an unfinished execution or pending runs.
+    """Suspends the retirement if the job has an unfinished execution, orphans or pending runs.
 
     Returns whether the retirement must leave the head of the work queue. `on_executions_ended` or `wake_retirement`
     queues it again, unless the search of a long history has already done so.
@@ -106,7 +110,7 @@ def suspend_if_busy(
         executions = [
             one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
-    if executions or _has_pending_runs(context, packed_job, job_row):
+    if executions or unfinished.has_orphans(context, packed_job) or _has_pending_runs(context, packed_job, job_row):
         place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(packed_job)
         _suspend(context, operation, place)
         return True

@@ -52,7 +52,7 @@ def remove_executions(
     movable_payloads.delete_of_executions(context.writer, execution_keys)
     if context.writer.has_rows(tables.families):
         kept_children.on_executions_removed(context, execution_keys)
-        for kind in (families.BY_EXECUTION, families.SUPERSEDED):
+        for kind in (families.BY_EXECUTION, families.SUPERSEDED, families.TRIGGERED):
             _remove_prefixed(context, tables.families, [kind + key for key in execution_keys])
     shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)

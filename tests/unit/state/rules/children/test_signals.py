@@ -1,14 +1,18 @@
 """A signal is set once, is kept, and ends the wait for its name."""
 
+import pytest
+
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, JobStateForbids, SignalConflict
 from raftsched.state.results import Signalled, WaitChecked
 from raftsched.store import keys
-from raftsched.store.executions import families
+from raftsched.store.executions import families, journals
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND
+from tests.unit.state.support import remains
 from tests.unit.state.support.machines import SNOOZED, Node, cancel_command
 from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.updates import update
 
 
 def test_only_its_own_signal_ends_a_wait(node: Node) -> None:
@@ -68,3 +72,71 @@ def test_signals_are_limited(node: Node) -> None:
     for number in range(limits.SIGNALS_MAX):
         node.want(Signalled, command_pb2.SignalJob(job=job, signal=str(number)))
     node.refused(InvalidField, command_pb2.SignalJob(job=job, signal="s"))
+
+
+def warning(parent: Parent) -> str:
+    return journals.of_execution(parent.node.machine.view(), parent.id).warning
+
+
+def approve(parent: Parent, value: bytes = b"") -> command_pb2.SignalJob:
+    return command_pb2.SignalJob(job=parent.job, signal="ok", value=value)
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.LEVEL_6])
+@pytest.mark.parametrize("change", ["none", "strict", "payload", "update"])
+def test_a_triggered_run_shares_signals_only_with_an_equal_payload_and_a_warning(node: Node, change: str) -> None:
+    parent = Parent(node, payloads=[b"1"])
+    node.do(approve(parent))
+    parent.check(signal="ok")
+    parent.finish()
+    node.do(command_pb2.SetLevel(level=levels.LEVEL_6, release="0.6.0"))
+    if change == "update":
+        node.do(update(node, parent.job, payload=b"999"))
+    node.do(command_pb2.TriggerJob(job=parent.job, payload=b"999" if change == "payload" else None))
+    parent.lease()
+    node.fail(parent.token, [parent.id], permanent=True)
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id)))
+    parent.lease()
+    if change != "none":
+        parent.suspend(signal="ok", strict=change == "strict")
+        assert [node.do(approve(parent)).existed for _ in range(2)] == [False, True]
+        node.refused(SignalConflict, approve(parent, b"other"))
+        parent.lease()
+    assert parent.check(signal="ok", strict=change == "strict") == WAIT_OUTCOME_DONE
+    assert bool(warning(parent)) == (change == "none")
+    assert remains.check(node.machine, deletes=True) == {}
+
+
+def test_a_signal_to_a_job_goes_to_its_scheduled_run_and_is_refused_among_triggered_ones(node: Node) -> None:
+    parent = Parent(node)
+    scheduled = parent.id
+    parent.suspend(signal="ok")
+    for payload in (b"1", b"2"):
+        node.do(command_pb2.TriggerJob(job=parent.job, payload=payload, ignore_overlap=True))
+        parent.lease()
+        parent.suspend(signal="ok")
+    node.do(approve(parent))
+    parent.lease()
+    assert (parent.id, node.state_of(scheduled + 1), node.state_of(scheduled + 2)) == (scheduled, SNOOZED, SNOOZED)
+    parent.finish()
+    node.refused(InvalidField, approve(parent))
+
+
+def test_a_replay_with_another_payload_keeps_its_signals_with_a_warning(node: Node) -> None:
+    parent = Parent(node)
+    node.do(approve(parent))
+    node.fail(parent.token, [parent.id], permanent=True)
+    node.do(update(node, parent.job, payload=b"999"))
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id)))
+    parent.lease()
+    assert parent.check(signal="ok") == WAIT_OUTCOME_DONE
+    assert "another payload" in warning(parent)
+
+
+def test_a_strict_handler_may_poll_for_a_signal_that_it_has_got_but_not_wait_again(node: Node) -> None:
+    parent = Parent(node)
+    node.do(approve(parent))
+    parent.check(signal="no", other_signals=["ok"], strict=True)
+    assert (parent.check(signal="ok", strict=True), warning(parent)) == (WAIT_OUTCOME_DONE, "")
+    node.refused(InvalidField, parent.wait(signal="ok", repeat=1, strict=True))
+    assert parent.check(signal="ok", repeat=1, strict=True, timeout_ms=0) == WAIT_OUTCOME_DONE

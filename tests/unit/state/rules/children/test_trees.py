@@ -233,7 +233,7 @@ def test_a_small_cancel_does_not_wait_for_a_large_one(node: Node) -> None:
 
 
 def test_cancelling_a_finished_job_reaches_the_children_of_all_its_dead_letters(node: Node) -> None:
-    root, dead = Parent(node), []
+    root, dead = Parent(node, overlap=job_pb2.OVERLAP_POLICY_ALLOW), []
     for _ in range(3):
         root.spawn(1)
         die(root)

@@ -248,6 +248,25 @@ def test_a_send_cancels_a_waiting_replay_instead_of_inheriting_its_progress(node
     assert drain(node) == [b"new"]
 
 
+@pytest.mark.parametrize(
+    ("if_running", "is_behind", "expected"),
+    [(0, False, [1, 2]), (IF_RUNNING_SKIP, False, [1]), (IF_RUNNING_REPLACE, False, [2]), (0, True, [3])],
+)
+def test_a_replay_with_a_journal_counts_as_begun(
+    node: Node, if_running: int, is_behind: bool, expected: list[int]
+) -> None:
+    block = begin(node, payload=b"1")
+    node.do(command_pb2.CheckWait(execution=1, token=block.token))
+    node.fail(block.token, block.executions, permanent=True)
+    running = begin(node) if is_behind else None
+    node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(1)))
+    for _ in range(2):
+        assert send(node, b"%d" % (2 + is_behind), if_waiting=IF_WAITING_KEEP, if_running=if_running) == expected[-1]
+    if running:
+        node.ack(running.token, running.executions)
+    assert [*map(int, drain(node))] == expected
+
+
 # --- request ids and batches ---
 
 

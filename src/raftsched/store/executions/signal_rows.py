@@ -1,0 +1,106 @@
+"""The rows of signals in the table `families`, and which of them a run sees; see state/rules/children/signals.py.
+
+SIGNAL, job u64, family u64 (0: a one-off job's), hash of the name -> encoding u8, value
+the key of a signal, ARRIVAL -> a number u64 that grows with each signal, from level 5 on
+the key of a signal, RECEIVER -> Receiver, from level 6 on
+TRIGGERED, execution u64 -> empty: a triggered run of a one-off, or its replay, from level 6 on
+OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this signal, from level 6 on
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from raftsched.store import keys
+from raftsched.store.environment import Reads
+from raftsched.store.executions import families, journals
+from raftsched.store.executions.families import SIGNAL, TRIGGERED, Family, hashed, key_of
+from raftsched.store.jobs import payloads
+from raftsched.store.writer import Writer
+
+ARRIVAL, RECEIVER = b"a", b"r"
+
+
+class Receiver(NamedTuple):
+    """The run to which a signal was sent."""
+
+    is_triggered: bool
+    payload_digest: bytes
+
+    def pack(self) -> bytes:
+        return bytes((self.is_triggered,)) + self.payload_digest
+
+
+class Seen(NamedTuple):
+    """A signal that a run sees. It is *shared* if it was sent to another run of the job."""
+
+    name: str
+    key: bytes
+    is_shared: bool = False
+
+
+def signal_key(job: int, family: int, name: str) -> bytes:
+    return key_of(SIGNAL, job, family) + hashed(name)
+
+
+def received_key(family: Family, name: str) -> bytes:
+    return families.own_key(family.id, families.RECEIVED) + hashed(name)
+
+
+def exists(reader: Reads, key: bytes) -> bool:
+    return reader.cursor(reader.tables.families).set_key(key)
+
+
+def value_at(reader: Reads, key: bytes) -> bytes:
+    """Returns a signal's encoding and value; empty if there is no such signal."""
+    return reader.get(reader.tables.families, key) or b""
+
+
+def receiver_at(reader: Reads, key: bytes) -> Receiver | None:
+    value = reader.get(reader.tables.families, key + RECEIVER)
+    return Receiver(bool(value[0]), value[1:]) if value else None
+
+
+def is_triggered(reader: Reads, execution: int) -> bool:
+    return exists(reader, key_of(TRIGGERED, execution))
+
+
+def set_triggered(writer: Writer, execution: int) -> None:
+    writer.put(writer.tables.families, key_of(TRIGGERED, execution), b"")
+
+
+def find(reader: Reads, job: int, family: Family | None, name: str) -> Seen | None:
+    """Returns the signal of this name that the family sees. None stands for a one-off's scheduled run."""
+    if family and exists(reader, key := signal_key(job, family.id, name)):
+        return Seen(name, key)
+    if not exists(reader, key := signal_key(job, 0, name)):
+        return None
+    receiver = receiver_at(reader, key)
+    if not (receiver and receiver.is_triggered) and not (family and is_triggered(reader, family.execution)):
+        return Seen(name, key)
+    journal = journals.of_execution(reader, family.execution) if family else None
+    if journal is None or journal.strict:
+        return None
+    digest = receiver.payload_digest if receiver else _first_digest(reader, job)
+    return Seen(name, key, is_shared=True) if digest == journal.payload_digest else None
+
+
+def first(reader: Reads, family: Family, names: Sequence[str]) -> Seen | None:
+    """Returns the signal that came first. Those from level 4 rank by `names`, and shared ones come last."""
+    came = [seen for name in names if (seen := find(reader, family.job, family, name))]
+    table = reader.tables.families
+    return min(came, key=lambda seen: (seen.is_shared, reader.get(table, seen.key + ARRIVAL) or b""), default=None)
+
+
+def _first_digest(reader: Reads, job: int) -> bytes:
+    """Returns the hash of the payload of the job's first run, for a signal from before level 6."""
+    oldest = next(families.of_job(reader, job), None)
+    journal = journals.of_execution(reader, oldest.execution) if oldest else None
+    return (
+        journal.payload_digest if journal and not is_triggered(reader, journal.execution) else job_digest(reader, job)
+    )
+
+
+def job_digest(reader: Reads, job: int) -> bytes:
+    """Returns the hash of the job's present payload, like `journals.payload_digest`."""
+    table, key = reader.tables.payloads, keys.pack_id(job)
+    return payloads.stored_digest(reader, table, key) or keys.digest_key((reader.get(table, key) or b"",))
