@@ -28,7 +28,13 @@ def two_databases(postgres: Postgres) -> dict[str, str]:
 
 def test_generated_transactions_on_postgresql(postgres: Postgres) -> None:
     failed_statement = f"{EXAMPLES}.Commits.test_a_job_follows_the_rows_after_a_failed_statement"
-    run_checks(GENERATED, failed_statement, "tests.shop.checks.check_signals", **two_databases(postgres))
+    run_checks(
+        GENERATED,
+        failed_statement,
+        "tests.shop.checks.check_signals",
+        "tests.shop.checks.check_cancels",
+        **two_databases(postgres),
+    )
 
 
 @pytest.mark.soak

@@ -3725,7 +3725,9 @@ type CancelJobsByKeyRequest struct {
 	Handler   string `protobuf:"bytes,2,opt,name=handler,proto3" json:"handler,omitempty"`
 	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// See PauseJobRequest.request_id. A repeated request returns its first response, and spares newer jobs of the key.
-	RequestId     *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// Cancels nothing, and returns the jobs that a new request would cancel now. Since 0.6.0.
+	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3786,6 +3788,13 @@ func (x *CancelJobsByKeyRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *CancelJobsByKeyRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type CancelJobsByKeyResponse struct {
@@ -5118,13 +5127,14 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\v_request_id\"N\n" +
 	"\x11CancelJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x95\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xae\x01\n" +
 	"\x16CancelJobsByKeyRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x17\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRunB\r\n" +
 	"\v_request_id\"H\n" +
 	"\x17CancelJobsByKeyResponse\x12\x17\n" +
 	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12\x14\n" +

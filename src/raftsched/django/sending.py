@@ -1,4 +1,4 @@
-"""Decides whether a job or signal is sent at once, written to the outbox, or deferred until transactions commit."""
+"""Decides whether a job, signal or cancel is sent at once, written to the outbox, or deferred until a commit."""
 
 import os
 from collections.abc import Sequence
@@ -9,6 +9,7 @@ from django.db import connections
 
 from raftsched.client.errors import CannotCallHere
 from raftsched.client.stored_jobs import job_bytes
+from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
@@ -24,6 +25,7 @@ from raftsched.django.transactions import (
     open_transactions,
     untracked_transaction,
 )
+from raftsched.outbox.cancel_rows import cancel_row
 from raftsched.outbox.signal_rows import check_signal, signal_row
 from raftsched.outbox.table import check_payload, new_rows
 
@@ -57,6 +59,27 @@ class TransactionSender:
 
     async def adefer_signal(self, signal: OutgoingSignal) -> bool:
         return await _atake(signal)
+
+    def defers_cancels(self) -> bool:
+        used = callers_connections()
+        return _are_blocks(open_transactions(used)) or untracked_transaction(used) is not None
+
+    async def adefers_cancels(self) -> bool:
+        # `_atake` explains the order.
+        return _are_blocks(open_transactions(callers_connections())) or await sync_to_async(self.defers_cancels)()
+
+    def defer_cancel(self, cancel: OutgoingCancel) -> bool:
+        return _take(cancel)
+
+    async def adefer_cancel(self, cancel: OutgoingCancel) -> bool:
+        return await _atake(cancel)
+
+
+def _are_blocks(transactions: Sequence[Transaction]) -> bool:
+    """Whether there are any. Raises CannotCallHere for one outside `atomic()`, which the program may never commit."""
+    if not all(one.is_in_block for one in transactions):
+        raise CannotCallHere("autocommit is off: cancel inside transaction.atomic() to wait for the next commit.")
+    return bool(transactions)
 
 
 def deferred_job(name: str) -> bytes | None:
@@ -106,6 +129,8 @@ def _take(outgoing: Deliverable) -> bool:
 def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
     if isinstance(outgoing, OutgoingSignal):
         return [signal_row(outgoing)]
+    if isinstance(outgoing, OutgoingCancel):
+        return [cancel_row(outgoing)]
     return new_rows(outgoing.specs, app.namespace, outgoing.request_id)
 
 
@@ -120,7 +145,7 @@ def _defer(outgoing: Deliverable, transactions: Sequence[Transaction]) -> bool:
         return defer(outgoing, _rows(outgoing), transactions)
     if isinstance(outgoing, OutgoingSignal):
         check_signal(outgoing)
-    else:
+    elif isinstance(outgoing, Outgoing):
         for spec in outgoing.specs:
             check_payload(spec)
     return defer(outgoing, [], transactions)

@@ -14,7 +14,8 @@ another. Its error is stored, which puts it behind all other rows.
 Rows with the same job key must arrive in the order of their ids, or older arguments would replace newer ones. So a
 relay first sends the earlier rows of its keys, even if another relay has claimed them, and it sends no row while an
 earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job, and
-after the earlier signals to that job, because `wait_any` returns the one that came first.
+after the earlier signals to that job, because `wait_any` returns the one that came first. A cancel by key counts
+as a row with that key.
 """
 
 import asyncio
@@ -47,6 +48,7 @@ from raftsched.client.messages.fields import as_duration
 from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
+from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
@@ -67,6 +69,10 @@ _RETRIED_REASONS = frozenset({"PERMISSION_DENIED", "INTERNAL", "UNKNOWN", "STORE
 _IN_DOUBT = (
     "A relay took this row so long ago that the cluster may have forgotten its request id. Retry the row if its job"
     " does not exist, and discard the row if it does."
+)
+_CANCEL_IN_DOUBT = (
+    "A relay took this cancel so long ago that the cluster may have forgotten its request id. Retry the row only if the"
+    " key's present jobs are to be cancelled."
 )
 
 
@@ -276,10 +282,30 @@ class Relay:
         blocked: dict[ScopedKey | None, RaftschedError] = {}
         registered, error = 0, None
         while some := [*itertools.islice(rows, ROUND_ROWS)]:
-            for wave in key_waves(some, lambda row: stored_message(row.job)):
-                done = self._send_wave(wave, blocked)
+            for done in self._send_in_order(some, blocked):
                 registered, error = registered + done.registered, done.error or error
         return _Round(registered, error)
+
+    def _send_in_order(
+        self, rows: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]
+    ) -> Iterator[_Round]:
+        for are_cancels, group in itertools.groupby(rows, is_cancel):
+            if are_cancels:
+                yield from (self._send_cancel(row, blocked) for row in group)
+            else:
+                waves = key_waves([*group], lambda row: stored_message(row.job))
+                yield from (self._send_wave(wave, blocked) for wave in waves)
+
+    def _send_cancel(self, row: Claimed, blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
+        if (key := key_of(row)) and row.first_claimed_ms < now_ms() - self._memory_ms:
+            self._set_aside(row, _CANCEL_IN_DOUBT)
+            return _Round(0, None)
+        if (error := blocked.get(key)) is None:
+            try:
+                self._client._run(cancel_of(row).deliver(self._client._client))
+            except RaftschedError as refusal:
+                error = refusal
+        return self._settle([row], {row: error} if error else {}, blocked)
 
     def _earlier_rows(self, claimed: Sequence[Claimed]) -> Iterator[Claimed]:
         """Yields the other waiting rows that precede a claimed row with the same job key, by id.
@@ -287,12 +313,12 @@ class Relay:
         Rows are first claimed in the order of their ids. An earlier row that was never claimed has therefore become due
         after the claimed rows, and does not count.
         """
-        last_ids = {key: row.id for row in claimed if (key := stored_key(row.job))}
+        last_ids = {key: row.id for row in claimed if (key := key_of(row))}
         if not last_ids:
             return
         own_ids, handlers = {row.id for row in claimed}, {handler for _, handler, _ in last_ids}
         for row in self._claimed_before(max(last_ids.values()), handlers):
-            if row.id not in own_ids and (key := stored_key(row.job)) and row.id < last_ids.get(key, 0):
+            if row.id not in own_ids and (key := key_of(row)) and row.id < last_ids.get(key, 0):
                 yield row
 
     def _claimed_before(self, before_id: int, handlers: set[str]) -> Iterator[Claimed]:
@@ -332,7 +358,7 @@ class Relay:
             ):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
-                if key := stored_key(row.job):
+                if key := key_of(row):
                     blocked[key] = error
             else:
                 self._set_aside(row, _error_text(error))
@@ -406,7 +432,7 @@ class Relay:
 
     def _set_aside(self, row: Claimed, error: str) -> None:
         self._table.set_aside(row, error)
-        content = "signal" if is_signal(row) else "job"
+        content = "signal" if is_signal(row) else "cancel" if is_cancel(row) else "job"
         logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
 
 

@@ -11,7 +11,9 @@ from raftsched.api.access.guard import call_of
 from raftsched.api.access.request_scope import check_jobs, check_queue
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
+from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants
+from raftsched.model.errors import PermissionDenied
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_job, waiting_job_of_key
 from raftsched.store.environment import View
 from raftsched.store.jobs import key_holders
@@ -31,6 +33,15 @@ async def allowed_queues(gate: CoreGate, context: RpcContext, uses: Iterable[_Ke
             await gate.read(partial(_rehearse, grant, uses), job_pb2.ReadOptions(), context)
     # In a command, no queues means all queues. So a grant without queues gets a name that no queue has.
     return (grant.queues or [""]) if call.binding else ()
+
+
+def jobs_to_cancel(view: View, cancel: command_pb2.CancelJobsByKey) -> list[int]:
+    """Returns the jobs that the command would cancel now. Raises PermissionDenied, as the command would."""
+    found = key_holders.cancellable_jobs(view, cancel.namespace, cancel.handler, cancel.key)
+    for job in found if cancel.queues else ():
+        if (record := get_job(view, job)) and record.profile.queue not in cancel.queues:
+            raise PermissionDenied("The key has a job in a queue that the caller may not use.", field="key")
+    return found
 
 
 def _rehearse(grant: Grant, uses: Iterable[_KeyUse], view: View) -> None:

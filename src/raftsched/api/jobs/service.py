@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 
 from raftsched.api.access.guard import call_of
-from raftsched.api.access.key_scope import allowed_queues
+from raftsched.api.access.key_scope import allowed_queues, jobs_to_cancel
 from raftsched.api.access.required_roles import SEND_JOBS
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
@@ -187,6 +187,10 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         command = cancel_command(request, key_of(request))
         await require_level(levels.JOB_KEYS, self._gate, context)
         command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
+        if request.dry_run:
+            read = job_pb2.ReadOptions(linearizable=True)
+            found = await self._gate.read(lambda view: jobs_to_cancel(view, command.cancel_jobs_by_key), read, context)
+            return job_pb2.CancelJobsByKeyResponse(job_ids=found, index=self._gate.response_index)
         cancelled = await self._gate.submit(command, context)
         assert isinstance(cancelled, JobsCancelled)
         return job_pb2.CancelJobsByKeyResponse(job_ids=cancelled.job_ids, index=self._gate.response_index)

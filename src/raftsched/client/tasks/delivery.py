@@ -9,15 +9,16 @@ from raftsched.client.async_client import Client
 from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
+from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.client.transport import request_ids
 
-Deliverable = Outgoing | OutgoingSignal
+Deliverable = Outgoing | OutgoingSignal | OutgoingCancel
 
 
 def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, RaftschedError]]:
-    """Delivers the sends and signals in order, and returns those that failed, each with its error.
+    """Delivers the sends, signals and cancels in order, and returns those that failed, each with its error.
 
     A refused send does not affect the others. Each delivered send gets its `job_ids`. During an outage, the first call
     takes the send timeout, and the circuit breaker then fails the remaining ones at once.
@@ -32,6 +33,8 @@ def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, Ra
             try:
                 if isinstance(outgoing, OutgoingSignal):
                     outgoing.origin._send(outgoing.addressed().deliver)
+                elif isinstance(outgoing, OutgoingCancel):
+                    outgoing.origin._send(outgoing.cancel.deliver)
                 else:
                     outgoing.deliver()
             except RaftschedError as error:

@@ -11,20 +11,15 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeV
 from raftsched.client.async_client import Client
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
-from raftsched.client.errors import (
-    ExecutionFinished,
-    InvalidField,
-    JobFinished,
-    JobNotFound,
-    JobRunning,
-)
-from raftsched.client.messages import convert, removed
-from raftsched.client.messages.convert import job_value
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
-from raftsched.client.messages.fields import require
+from raftsched.client.messages.fields import build, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
+from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import KeySettings, SendSettings, TaskSettings, require_known
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
@@ -36,8 +31,6 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 _JSON = "application/json"
-# A job with a running execution has one of these states only if it is to run again.
-_RUNS_AGAIN = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
 
 # The newest task of each name, for the handles that steps have stored.
 _defined: "weakref.WeakValueDictionary[str, Task[..., Any]]" = weakref.WeakValueDictionary()
@@ -153,16 +146,18 @@ class Task(Generic[P, R_co]):
     def cancel(self, *, key: str) -> tuple[int, ...]:
         """Cancels this task's waiting and running job with the job key, like `Client.cancel_by_key`.
 
-        It acts at once, so it does not reach a send that waits for a commit or in an outbox.
+        In a Django transaction, the cancel waits for the commit like a send, and returns the jobs that the key has now.
+        Otherwise it acts at once, so it does not reach a send that waits in an outbox.
         """
-        return self._origin._call(functools.partial(self._cancel, key))
+        return self._cancel(key).submit(self._sender)
 
     async def acancel(self, *, key: str) -> tuple[int, ...]:
         """The awaitable form of `cancel`."""
-        return await self._origin._acall(functools.partial(self._cancel, key))
+        return await self._cancel(key).asubmit(self._sender)
 
-    async def _cancel(self, key: str, client: Client) -> tuple[int, ...]:
-        return await client.cancel_by_key(self.name, key, namespace=self._origin.namespace, request_id=self._request_id)
+    def _cancel(self, key: str) -> OutgoingCancel:
+        fields = {"namespace": self._origin.namespace, "handler": self.name, "request_id": self._request_id}
+        return OutgoingCancel(self._origin, CancelByKey(build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)))
 
     def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to this task's job with that id or name; see `Client.signal`.
@@ -300,13 +295,14 @@ class Sent(Generic[R_co]):
     def cancel(self) -> None:
         """Cancels the job and its descendants. Safe to repeat. Raises JobFinished if nothing is left to cancel.
 
-        A running handler is asked to stop, as by `Client.cancel_execution`. The call does not wait for that.
+        A running handler is asked to stop, as by `Client.cancel_execution`. The call does not wait for that. In a
+        Django transaction, the cancel waits for the commit like a send.
         """
-        self._outgoing.origin._call(self._cancel)
+        self._cancel().submit(self._task._sender)
 
     async def acancel(self) -> None:
         """The awaitable form of `cancel`."""
-        await self._outgoing.origin._acall(self._cancel)
+        await self._cancel().asubmit(self._task._sender)
 
     def signal(self, name: str, value: Any = None) -> bool:
         """Sends a signal to the job, like `Task.signal`. In Django, the job's own send may still be deferred."""
@@ -317,36 +313,14 @@ class Sent(Generic[R_co]):
         return await self._task._asignal(self._signal(name, value))
 
     async def _job(self, client: Client) -> Job:
-        try:
-            return await _OneTasksClient(client, self._task.name).get(self.job_id, linearizable=True)
-        except JobNotFound as error:
-            if not removed.has_succeeded(error):
-                raise
-        return job_value(job_pb2.Job(id=self.job_id, state=job_pb2.JOB_STATE_SUCCEEDED))
+        return await job_of_task(client, self._task.name, self.job_id)
 
     async def _progress(self, client: Client) -> Progress | None:
         execution_id = (await self._job(client)).last_execution_id
         return (await client.get_execution(execution_id, linearizable=True)).progress if execution_id else None
 
-    async def _cancel(self, client: Client) -> None:
-        job = await self._job(client)
-        if job.state is JobState.CANCELLED:
-            return
-        try:
-            await client.cancel(job.id)
-        except JobNotFound:
-            if job.state is JobState.SUCCEEDED:
-                raise JobFinished(metadata={"job_id": str(job.id)}) from None
-            raise
-        except JobRunning:
-            job = await self._job(client)
-            if job.state in _RUNS_AGAIN or job.last_execution_id is None:
-                # Stopping one execution would not end a recurring job.
-                raise
-            try:
-                await client.cancel_execution(job.last_execution_id)
-            except ExecutionFinished:
-                await client.cancel(job.id)
+    def _cancel(self) -> OutgoingCancel:
+        return OutgoingCancel(self._outgoing.origin, CancelById(self._task.name, self.job_id))
 
     def _signal(self, name: str, value: Any) -> OutgoingSignal:
         receiver = self._outgoing, self._index
@@ -354,28 +328,7 @@ class Sent(Generic[R_co]):
 
     def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name
-        return lambda client: wait_encoded_result(cast("Client", _OneTasksClient(client, handler)), job_id, timeout)
-
-
-class _OneTasksClient:
-    """A client that finds only the jobs of one handler. A job's id may come from a URL, and be any other job's."""
-
-    def __init__(self, client: Client, handler: str) -> None:
-        self._client = client
-        self._handler = handler
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._client, name)
-
-    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
-        try:
-            job = await self._client.get(job_id, linearizable=linearizable)
-            if job.handler == self._handler:
-                return job
-        except JobNotFound as error:
-            if not removed.has_succeeded(error) or removed.is_of_handler(error, self._handler):
-                raise
-        raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
+        return lambda client: wait_encoded_result(cast("Client", OneTasksClient(client, handler)), job_id, timeout)
 
 
 def handle_parts(sent: Sent[Any]) -> tuple[int | None, str, bool]:

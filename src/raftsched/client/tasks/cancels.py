@@ -1,0 +1,144 @@
+"""A cancel of a task's jobs, as a value that can wait for a commit or in the outbox.
+
+A caller may branch on a cancel's outcome. So a cancel is *rehearsed* before it is deferred: a read returns or raises
+what the cancel would at that moment.
+"""
+
+import logging
+from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
+
+from raftsched.client.async_client import Client
+from raftsched.client.errors import (
+    CannotCallHere,
+    ExecutionFinished,
+    JobFinished,
+    JobNotFound,
+    JobRunning,
+    NodeTooOld,
+    Unavailable,
+)
+from raftsched.client.messages import convert
+from raftsched.client.tasks.own_jobs import job_of_task
+from raftsched.client.tasks.sending import Origin, Sender
+from raftsched.client.values import Job, JobState
+from raftsched.v1 import job_pb2
+
+logger = logging.getLogger(__name__)
+
+# A job with a running execution has one of these states only if it is to run again.
+_RUNS_AGAIN = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
+_AT_ONCE = "a cancel for %s takes effect at once, even if its transaction is rolled back: %s"
+_UNREHEARSED = "a cancel for %s waits for the commit, and cannot tell which jobs it will find: %s"
+
+
+@dataclass(frozen=True, slots=True)
+class CancelByKey:
+    request: job_pb2.CancelJobsByKeyRequest
+
+    @property
+    def handler(self) -> str:
+        return self.request.handler
+
+    async def deliver(self, client: Client) -> tuple[int, ...]:
+        one = self.request
+        return await client.cancel_by_key(
+            one.handler, one.key, namespace=one.namespace, request_id=one.request_id or None
+        )
+
+    async def rehearse(self, client: Client) -> tuple[int, ...]:
+        request = job_pb2.CancelJobsByKeyRequest(dry_run=True)
+        request.MergeFrom(self.request)
+        return tuple((await client._call(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
+
+
+@dataclass(frozen=True, slots=True)
+class CancelById:
+    """Cancels a job of `handler`, as `Sent.cancel` describes."""
+
+    handler: str
+    job_id: int
+
+    async def deliver(self, client: Client) -> tuple[int, ...]:
+        if (job := await self._job(client)).state is not JobState.CANCELLED:
+            try:
+                await client.cancel(self.job_id)
+            except JobNotFound:
+                if job.state is JobState.SUCCEEDED:
+                    raise JobFinished(metadata={"job_id": str(job.id)}) from None
+                raise
+            except JobRunning:
+                job = await self._job(client)
+                if job.state in _RUNS_AGAIN or job.last_execution_id is None:
+                    # Stopping one execution would not end a recurring job.
+                    raise
+                try:
+                    await client.cancel_execution(job.last_execution_id)
+                except ExecutionFinished:
+                    await client.cancel(job.id)
+        return (self.job_id,)
+
+    async def rehearse(self, client: Client) -> tuple[int, ...]:
+        job = await self._job(client)
+        if job.state is JobState.SUCCEEDED or (job.state is JobState.DEAD_LETTER and not job.children):
+            raise JobFinished("The job has nothing left to cancel.", metadata={"job_id": str(job.id)})
+        return (self.job_id,)
+
+    async def _job(self, client: Client) -> Job:
+        return await job_of_task(client, self.handler, self.job_id)
+
+
+class OutgoingCancel:
+    """A cancel as passed to a sender."""
+
+    def __init__(self, origin: Origin, cancel: CancelByKey | CancelById) -> None:
+        self.origin = origin
+        self.cancel = cancel
+        self.request_id = convert.request_id(None)
+
+    def submit(self, sender: Sender | None) -> tuple[int, ...]:
+        """Defers or delivers the cancel, and returns its jobs. None stands for the application's sender."""
+        sender = self.origin.sender if sender is None else sender
+        try:
+            if isinstance(sender, CancelSender) and sender.defers_cancels():
+                found: tuple[int, ...] = ()
+                try:
+                    found = self.origin._send(self.cancel.rehearse)
+                except Unavailable as error:
+                    logger.warning(_UNREHEARSED, self.cancel.handler, error)
+                if sender.defer_cancel(self):
+                    return found
+        except (CannotCallHere, NodeTooOld) as error:
+            logger.warning(_AT_ONCE, self.cancel.handler, error)
+        return self.origin._call(self.cancel.deliver)
+
+    async def asubmit(self, sender: Sender | None) -> tuple[int, ...]:
+        """The awaitable form of `submit`."""
+        sender = self.origin.sender if sender is None else sender
+        try:
+            if isinstance(sender, CancelSender) and await sender.adefers_cancels():
+                found: tuple[int, ...] = ()
+                try:
+                    found = await self.origin._asend(self.cancel.rehearse)
+                except Unavailable as error:
+                    logger.warning(_UNREHEARSED, self.cancel.handler, error)
+                if await sender.adefer_cancel(self):
+                    return found
+        except (CannotCallHere, NodeTooOld) as error:
+            logger.warning(_AT_ONCE, self.cancel.handler, error)
+        return await self.origin._acall(self.cancel.deliver)
+
+
+@runtime_checkable
+class CancelSender(Protocol):
+    """A Sender that can defer cancels too. With any other Sender, a cancel is delivered at once."""
+
+    def defers_cancels(self) -> bool:
+        """Whether the caller is in a transaction. Raises CannotCallHere if its commit may never come."""
+
+    async def adefers_cancels(self) -> bool: ...
+
+    def defer_cancel(self, cancel: OutgoingCancel) -> bool:
+        """Returns False if the caller must deliver the cancel now. Raises CannotCallHere like a send."""
+
+    async def adefer_cancel(self, cancel: OutgoingCancel) -> bool: ...

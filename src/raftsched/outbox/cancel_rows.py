@@ -1,0 +1,70 @@
+"""Defines the outbox rows that hold a cancel instead of a job. Only the Django app writes them.
+
+    job: _BY_KEY, a CancelJobsByKeyRequest
+    job: _BY_ID, the job's id u64
+
+The request id and `due_ms` are like a signal's, so a relay of release 0.5.0 sets such a row aside as an invalid job. If
+that relay skipped the row instead, later sends of the key would overtake the cancel, which would then end their job.
+"""
+
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from raftsched.client.calls.create_together import ScopedKey
+from raftsched.client.errors import InvalidField
+from raftsched.client.stored_jobs import stored_key
+from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
+from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
+from raftsched.outbox.table import Claimed, now_ms
+from raftsched.v1 import job_pb2
+
+# No protobuf message begins with these bytes, whose wire type does not exist.
+_BY_KEY, _BY_ID = b"\x17", b"\x1f"
+_ID_BYTES = 8
+
+
+def cancel_row(outgoing: OutgoingCancel) -> dict[str, Any]:
+    """Returns the column values of the cancel's row."""
+    if isinstance(cancel := outgoing.cancel, CancelByKey):
+        job = _BY_KEY + cancel.request.SerializeToString()
+    else:
+        job = _BY_ID + cancel.job_id.to_bytes(_ID_BYTES)
+    return {
+        "request_id": REQUEST_ID_PREFIX + outgoing.request_id,
+        "handler": cancel.handler,
+        "job": job,
+        "written_ms": now_ms(),
+        "due_ms": DUE_OFFSET_MS,
+    }
+
+
+def is_cancel(row: Claimed) -> bool:
+    return row.job.startswith((_BY_KEY, _BY_ID))
+
+
+def cancel_of(row: Claimed) -> CancelByKey | CancelById:
+    """Raises InvalidField for a damaged row."""
+    if row.job.startswith(_BY_ID) and len(job_id := row.job.removeprefix(_BY_ID)) == _ID_BYTES:
+        return CancelById(row.handler, int.from_bytes(job_id))
+    if (request := _request(row)) is None:
+        raise InvalidField("these bytes are not a cancel", field="job")
+    # A relay that repeats the row must spare the key's newer jobs.
+    request.request_id = request.request_id or row.request_id
+    return CancelByKey(request)
+
+
+def key_of(row: Claimed) -> ScopedKey | None:
+    """Returns the job key of a job or a cancel. Tolerates any other row."""
+    if (request := _request(row)) is None:
+        return stored_key(row.job)
+    return request.namespace or "default", request.handler, request.key
+
+
+def _request(row: Claimed) -> job_pb2.CancelJobsByKeyRequest | None:
+    if not row.job.startswith(_BY_KEY):
+        return None
+    try:
+        return job_pb2.CancelJobsByKeyRequest.FromString(row.job.removeprefix(_BY_KEY))
+    except DecodeError:
+        return None
