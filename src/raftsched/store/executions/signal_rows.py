@@ -10,6 +10,7 @@ OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this s
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftsched.model.limits import SIGNALS_MAX
 from raftsched.store import keys
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families, journals
@@ -48,6 +49,12 @@ def received_key(family: Family, name: str) -> bytes:
 
 def exists(reader: Reads, key: bytes) -> bool:
     return reader.cursor(reader.tables.families).set_key(key)
+
+
+def is_full(reader: Reads, key: bytes) -> bool:
+    """Whether the job or the family has no room for a signal with this key."""
+    others = families.scan_keys(reader, key[: len(key_of(SIGNAL, 0, 0))])
+    return sum(len(other) == len(key) and other != key for other in others) >= SIGNALS_MAX
 
 
 def value_at(reader: Reads, key: bytes) -> bytes:

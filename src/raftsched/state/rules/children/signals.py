@@ -63,7 +63,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if not _can_run(context, job_row, execution):
         subject = "execution" if command.execution else "job"
         raise JobStateForbids(f"The {subject} has ended, so it takes no more signals.")
-    if _is_full(context, key := signal_rows.signal_key(job, family.id if family else 0, command.signal)):
+    if signal_rows.is_full(writer, key := signal_rows.signal_key(job, family.id if family else 0, command.signal)):
         limit = limits.SIGNALS_MAX
         raise InvalidField(f"a job takes at most {limit} signals", field="signal", limit=str(limit))
 
@@ -75,7 +75,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
         receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
     _put(context, key, value, receiver)
     of_job = signal_rows.signal_key(job, 0, command.signal)
-    if is_triggered and not (signal_rows.exists(writer, of_job) or _is_full(context, of_job)):
+    if is_triggered and not (signal_rows.exists(writer, of_job) or signal_rows.is_full(writer, of_job)):
         _put(context, of_job, value, receiver)
     waits = families.wait_key(family) if family and recurs else families.key_of(families.WAIT, job)
     for key in list(families.scan_keys(writer, waits)):
@@ -97,12 +97,6 @@ def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, 
         problem = "is required while several triggered runs are unfinished: signal one of these executions"
         raise InvalidField(problem, field="execution_id")
     return runs[0]
-
-
-def _is_full(context: ApplyContext, key: bytes) -> bool:
-    """Whether the job or the family has no room for a signal with this key."""
-    others = families.scan_keys(context.writer, key[: len(families.key_of(families.SIGNAL, 0, 0))])
-    return sum(len(other) == len(key) and other != key for other in others) >= limits.SIGNALS_MAX
 
 
 def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver | None) -> None:
