@@ -20,14 +20,19 @@ from raftsched.client import (
     BackfillState,
     Execution,
     ExecutionCause,
+    ExecutionNotFound,
     ExecutionState,
+    JobNotFound,
     RaftschedError,
     RunState,
     SyncClient,
     Triggered,
 )
 from raftsched.client.calls.waiting import never_runs, pause_after_s
+from raftsched.client.messages import removed
+from raftsched.client.messages.convert import execution_value
 from raftsched.model.failure_groups import main_line
+from raftsched.v1 import execution_pb2
 
 _ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 _IN_PROGRESS = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.RETRYING, RunState.PAUSED)
@@ -59,10 +64,15 @@ class Waiter:
 
     def job(self, job_id: int) -> Outcome:
         """Waits for the job's newest execution, or for its first one if it has not fired yet."""
-        while (job := self._client.get(job_id, linearizable=True)).last_execution_id is None:
-            if never_runs(job):
-                return Outcome(False, f"job {job.id} is {job.state} and has not run", f"raftsched why {job.id}")
-            self._pause(f"job {job.id} is {job.state}")
+        try:
+            while (job := self._client.get(job_id, linearizable=True)).last_execution_id is None:
+                if never_runs(job):
+                    return Outcome(False, f"job {job.id} is {job.state} and has not run", f"raftsched why {job.id}")
+                self._pause(f"job {job.id} is {job.state}")
+        except JobNotFound as error:
+            if not removed.has_succeeded(error):
+                raise
+            return Outcome(True, error.message)
         return self.executions([job.last_execution_id])
 
     def trigger(self, job: int | str, started: Triggered) -> Outcome:
@@ -79,7 +89,15 @@ class Waiter:
         return Outcome(False, "the run was skipped")
 
     def executions(self, ids: Iterable[int]) -> Outcome:
-        return self._outcome_of([self._client.get_execution(one, linearizable=True) for one in ids])
+        return self._outcome_of([self._execution(one) for one in ids])
+
+    def _execution(self, execution_id: int) -> Execution:
+        try:
+            return self._client.get_execution(execution_id, linearizable=True)
+        except ExecutionNotFound as error:
+            if not removed.has_succeeded(error):
+                raise
+        return execution_value(execution_pb2.Execution(id=execution_id, state=execution_pb2.EXECUTION_STATE_SUCCEEDED))
 
     def backfill(self, backfill: Backfill) -> Outcome:
         while backfill.state is BackfillState.RUNNING:
@@ -104,7 +122,7 @@ class Waiter:
 
     def ended(self, run: Execution, prefix: str = "") -> Execution:
         while run.state not in _ENDS:
-            run = self._client.get_execution(run.id, linearizable=True)
+            run = self._execution(run.id)
             if run.state not in _ENDS:
                 self._pause(prefix + _describe_state(run))
         return run

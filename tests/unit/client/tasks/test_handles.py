@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 
+from raftsched.cli.jobs.waiting import Waiter
 from raftsched.client import (
     DependencyRule,
     InvalidField,
@@ -112,3 +113,5 @@ def test_a_handle_knows_that_its_removed_job_has_succeeded(cluster: LocalCluster
         sent.cancel()
     with pytest.raises(JobNotFound, match="has no job"):
         await_payment.sent(sent.job_id).state()
+    waiter = Waiter(cluster.client, print)
+    assert (waiter.job(sent.job_id).succeeded, waiter.executions([1]).succeeded) == (True, True)
