@@ -30,9 +30,9 @@ SLICE_BYTES = 32 << 20
 TOLERANCE = 0.02
 # The pauses after a slice that has removed something, after one that has only read, and between other measurements.
 LEAST_WAIT_S, SEARCH_WAIT_S, WAIT_S = 0.005, 0.02, 0.1
-# The pause after a plan grows with the work of its survey, within these bounds.
+# The pause after a plan grows with the work of its survey, within these bounds. Fast growth cuts it short.
 PAUSE_PER_STRATUM_S, LEAST_PAUSE_S, MAX_PAUSE_S = 0.003, 1.0, 10.0
-# The budget counts as unmet once eviction has been behind, or has had nothing left to remove, for this long.
+# The budget counts as unmet once eviction has been behind for this long, without a plan that has helped.
 UNMET_AFTER_S = 15.0
 # The alarm is open for this long before eviction begins, or for the minimum age if that is shorter.
 NOTICE_MS = 60_000
@@ -57,10 +57,11 @@ class EvictionLoop:
         self._not_before_s = self._met_s = 0.0
         # The state's size at the latest measurement, and its excess when the latest survey began.
         self._used_bytes = self._surveyed_excess_bytes = 0
-        # At most one of these is in progress. The next survey begins at `_survey_s`, which is `_pause_s` after a plan.
+        # At most one of these is in progress.
         self._survey: HistorySurvey | None = None
         self._plan: Plan | None = None
-        self._survey_s = self._pause_s = 0.0
+        # When the pause after the latest plan began, its length, and the state's size then.
+        self._paused_s, self._pause_s, self._paused_bytes = -math.inf, 0.0, 0
         # Whether the latest plan left most of its excess, and whether it reached jobs with a retention of their own.
         self._is_exhausted = self._reaches_own = False
         # The monotonic time since which the alarm of the current warning has been open.
@@ -120,7 +121,8 @@ class EvictionLoop:
 
     def _advance(self, view: View, excess_bytes: int, now_s: float) -> None:
         if (plan := self._plan) is None:
-            if now_s >= self._survey_s:
+            has_grown = self._used_bytes - self._paused_bytes > self.status.budget_bytes * TOLERANCE
+            if self._survey or now_s - self._paused_s >= (LEAST_PAUSE_S if has_grown else self._pause_s):
                 self._advance_survey(view, excess_bytes, now_s)
         elif (stage := plan.stage) is None:
             self._is_exhausted = not plan.has_helped
@@ -147,7 +149,8 @@ class EvictionLoop:
             self._survey = None
 
     def _pause(self, now_s: float) -> None:
-        self._survey, self._plan, self._survey_s, self._reaches_own = None, None, now_s + self._pause_s, False
+        self._survey, self._plan, self._reaches_own = None, None, False
+        self._paused_s, self._paused_bytes = now_s, self._used_bytes
 
     def _stored(self, view: View) -> int:
         return self._machine.counters.executions - count_removed(view)
