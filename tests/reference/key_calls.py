@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 
-from raftsched.client import JobSpec, Node, RaftschedError
+from raftsched.client import JobSpec, Node
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import job_pb2
 from tests.reference.jobs import Execution, moment
@@ -90,9 +90,7 @@ def repeat_request(world: World, step: Step) -> None:
         first = step.rng.choice(world.requests[-5:])
         step.text, step.rule, step.namespace = f"repeat {first.step.text}", RULE, first.step.namespace
         result = attempt(first.call)
-        # A create cannot return a job that no longer exists.
-        is_not_found = isinstance(result, RaftschedError) or (0, False) in result
-        if result != first.result and not (is_not_found and any(job.is_gone for job in first.step.targets)):
+        if result != first.result:
             raise RuleBroken(RULE, f"the repeat returns {result}")
 
 
