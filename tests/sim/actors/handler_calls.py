@@ -13,6 +13,7 @@ from raftsched.model.errors import (
     NodeTooOld,
     NoResult,
     RaftschedError,
+    ResultRemoved,
 )
 from raftsched.v1 import dedup_pb2, execution_pb2, job_pb2
 from tests.sim.actors.worker_state import LeasedExecution
@@ -192,7 +193,9 @@ class HandlerCalls:
         request = execution_pb2.GetResultRequest(execution_id=execution, read=job_pb2.ReadOptions(linearizable=True))
 
         def on_response(found: CallResult) -> None:
-            if isinstance(found.error, ExecutionNotFound):
+            if isinstance(found.error, ResultRemoved):
+                self._ledger.archive.check_removed_result(execution, self._ledger.results.get(execution))
+            elif isinstance(found.error, ExecutionNotFound):
                 is_deleted = any(record.is_delete_asked for record in self._ledger.jobs.values())
                 if execution not in self._ledger.archive.executions and not is_deleted:
                     raise Violation(f"execution {execution}, upstream of {leased.execution}, is not there")

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.model.retention import RetentionSettings
+from raftsched.model.size_budget import LARGE_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
@@ -67,6 +68,11 @@ class Archive:
         )
 
     # --- what retention may remove ----------------------------------------------------------------------------------
+
+    def check_removed_result(self, execution: int, confirmed: str | None) -> None:
+        """Only the size budget removes a result without its execution, and only a large one."""
+        if self.settings.max_size is None or (confirmed is not None and len(confirmed) < LARGE_BYTES):
+            raise Violation(f"execution {execution} has lost its result {confirmed!r}")
 
     def _execution(self, context: ApplyContext, number: int, row: rows.ExecutionRow, is_eviction: bool) -> None:
         now_ms, kept = context.now_ms, self._kept[row.job]

@@ -11,7 +11,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store
-from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.checker import Report, Run, check
@@ -339,15 +339,18 @@ def _check_confirmed(
 
 
 def _check_results(ledger: Ledger, view: StateView) -> None:
-    """Checks that each result is stored as long as its execution exists, and equals the value that was read."""
+    """Checks that each result stays with its execution unless it is evicted, and equals the value that was read."""
     kept: dict[int, str] = {}
     for execution in view.executions():
         stored = ExecutionReader(view.machine.view()).result(keys.pack_id(execution))
+        if stored == REMOVED_RESULT:
+            ledger.archive.check_removed_result(execution, ledger.results.get(execution))
+            continue
         # A result that was stored below level 4 has no encoding.
         if stored and stored[0] not in (0, encoding_of(execution)):
             raise Violation(f"the result of execution {execution} has the wrong encoding {stored[0]}")
         kept[execution] = stored[1:].decode()
-    for execution in view.executions():
+    for execution in kept:
         confirmed = ledger.results.get(execution)
         if confirmed is not None and kept.get(execution, "") != confirmed:
             raise Violation(f"execution {execution} has the result {kept.get(execution)!r}, not {confirmed!r}")
