@@ -112,7 +112,7 @@ def test_flipped_bits_are_found_or_do_nothing_and_are_repaired_by_one_command(fi
         outcomes.append(outcome)
         if outcome != "SAME":
             repair(filled, VICTIM)
-    assert outcomes[:2] == ["DIFFERS", "REFUSED"], outcomes
+    assert outcomes[:2] == ["DAMAGED", "REFUSED"], outcomes
     assert {verdict["verdict"] for verdict in verify(filled).values()} == {"SAME"}
 
 
@@ -131,7 +131,7 @@ def test_corruption_in_a_running_node_is_found_while_the_others_keep_serving(clu
     assert {number for number, result in verdicts.items() if result["verdict"] == "SAME"} == set(cluster.nodes) - {
         victim
     }
-    assert verdicts[victim]["verdict"] == "DIFFERS"
+    assert verdicts[victim]["verdict"] == "DAMAGED"
     assert str(state) in verdicts[victim]["problem"]
     assert f"raftsched repair --data {cluster.data_dir(victim)}" in cluster.nodes[victim].tail()
     assert "stopped serving" in command("cluster", "verify", nodes=cluster.addresses.values(), exit_code=1).output

@@ -37,7 +37,7 @@ from raftsched.node.status_warnings import warnings_of
 from raftsched.raft.peer_connection import split_address
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import LeaseEnded
-from raftsched.store.environment import unusable
+from raftsched.store.environment import is_corruption, unusable
 from raftsched.v1 import cluster_pb2, worker_pb2, worker_pb2_grpc
 
 logger = logging.getLogger(__name__)
@@ -245,7 +245,7 @@ def run_node(config: NodeConfig) -> None:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
             runner.run(Node(config).run())
     except lmdb.Error as error:
-        if isinstance(refusal := unusable(config.data_dir, error), OSError):
+        if isinstance(refusal := unusable(config.data_dir, error), OSError) or is_corruption(error):
             raise refusal from error
         raise
 

@@ -470,7 +470,7 @@ class WrongCluster(RaftschedError):
 class StoreCorrupt(RaftschedError):
     """The data on disk is corrupt; the node stops rather than serve it."""
 
-    code = Code.INTERNAL
+    code = Code.UNAVAILABLE
     reason = "STORE_CORRUPT"
 
 

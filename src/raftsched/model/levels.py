@@ -155,6 +155,7 @@ OUTLIER_EJECTION = 6  # A worker that fails what others succeed at gets only pro
 MERGED_COMMANDS = 6  # The like commands of one entry are applied as one.
 BULK_ARGUMENT_FILTER = 6  # Bulk actions accept the filter `arguments`.
 HIDDEN_SEARCH_TEXTS = 6  # Audit records and ended bulk actions do not keep the texts that were searched for.
+CHECKSUMS = 6  # Every stored row has a checksum.
 CIRCUITS = 6  # Failing handlers are paced, and a limit can have a circuit breaker.
 FIRING_CREATES = 6  # A create fires its due one-offs itself, without storing them in the due index.
 BUFFERED_BOOKKEEPING = 6  # The change feed's size and the outcomes of queues are written once for each commit.

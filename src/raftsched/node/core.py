@@ -47,7 +47,7 @@ from raftsched.raft.ports import PeerNode
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.machine import Machine
 from raftsched.state.results import LeaseEnded, Rejected, Result
-from raftsched.store.environment import Store, View
+from raftsched.store.environment import Store, View, is_corruption
 from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
@@ -462,6 +462,8 @@ class Core:
             logger.critical("the node stops: %s", error, exc_info=True)
             failure = error
         try:
+            if failure is not None and is_corruption(failure):
+                self._engine.announce_corruption(str(failure))
             self._engine.close(commit=failure is None)
         except Exception as error:
             # The disk may be full, for example. Nothing is lost, because the log has the entries that the state lacks.

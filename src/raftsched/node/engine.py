@@ -256,6 +256,7 @@ class Engine:
         if not self._diverged:
             self._check_for_corruption()
         if self._diverged:
+            self._report_corruption()
             return LONGEST_WAIT_S
         self._check_for_freeze()
         # A round begins before the replica's tick, and so shares an entry with the calls that have just arrived.
@@ -395,6 +396,10 @@ class Engine:
             # The clock, disk and digest checks below count only voters. A learner is still catching up, so it is given
             # no shards to fire either.
             return
+        if report.HasField("verified"):
+            self._verifications.reported(node_id, report.verified)
+        if report.health == cluster_pb2.NODE_HEALTH_DIVERGED:
+            return
         if node_id not in self._peers:
             self._duties.review_now()
         now_s, own_index = self.clock.monotonic(), self.machine.applied_index
@@ -410,8 +415,6 @@ class Engine:
         )
         self._on_peer_clock(node_id, report.wall_ms)
         self._divergence.reported(node_id, report.applied_index, report.state_digest)
-        if report.HasField("verified"):
-            self._verifications.reported(node_id, report.verified)
         if not self._diverged and self._divergence.is_diverged(self.replica.leader_id):
             others = ", ".join(map(str, self._divergence.differs_from()))
             self._diverge(f"this node's state differs from that of the nodes {others}")
@@ -573,13 +576,26 @@ class Engine:
         if problem := self._verifications.problem or self.store.corruption:
             self._diverge(problem)
 
+    def announce_corruption(self, problem: str) -> None:
+        """Call it before `close` if corruption has interrupted the core thread. Records it, and tells the peers."""
+        self._diverge(problem)
+        self._report_corruption()
+
+    def _report_corruption(self) -> None:
+        """Sends the due reports, from which the leader raises an alarm. Older releases would compare their digests."""
+        if self.machine.level >= levels.CHECKSUMS:
+            self._reports.send_overdue(self.clock.monotonic())
+            self._transport.flush()
+
     def _diverge(self, problem: str) -> None:
         """Stops serving permanently, and records `problem` on disk, so that a restart does not serve either."""
         self._diverged = True
+        self._reports.report_at_once()
         # The replica must ignore messages from now on. It is never ticked again, so its replies would pile up unsent.
         self.replica.fatal = NodeDiverged()
         logger.critical(
-            "%s: it serves nothing until it is rebuilt from the others. Stop it, run: raftsched repair --data %s",
+            "%s: it serves nothing until it is rebuilt from the others. Stop it, run: raftsched repair --data %s "
+            "(without an intact peer, see docs/operating/corruption.md instead)",
             problem,
             self._config.data_dir,
             extra={"applied_index": self.machine.applied_index},

@@ -31,7 +31,7 @@ SET_ASIDE_PREFIX = "damaged-"
 class Findings:
     """The problems found in a stopped node's log and state. Each is "" if none was found.
 
-    Corrupt values inside the state cannot be detected on one node alone. `raftsched cluster verify` finds them by
+    Corrupt rows without checksums cannot be detected on one node alone. `raftsched cluster verify` finds them by
     comparing the nodes. The affected node records that in a marker file, its *corruption note* (corruption_note.py).
     """
 

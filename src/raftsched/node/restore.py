@@ -127,13 +127,13 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> Backu
         with store.read() as view:
             skipping = id_gaps.skip(view, state, (state.applied_index - _INDEX_OF_ID_0) * _IDS_PER_ENTRY)
         for table, key, value in skipping:
-            store.write.put(key, value, db=table)
-        store.write.put(meta_keys.META_STATE, state.pack(), db=store.tables.meta)
+            store.put(table, key, value)
+        store.put(store.tables.meta, meta_keys.META_STATE, state.pack())
         if store.write.get(META_FEED, db=store.tables.meta) is not None:
             # Clients that read the change feed (the stream of job events) keep a position in it. They may have seen
             # events that the backup lacks, so the feed is made to start at the new index, which invalidates all old
             # positions.
-            store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
+            store.put(store.tables.meta, META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack())
         store.commit()
     finally:
         store.close()

@@ -66,8 +66,12 @@ class Salvaged:
     warnings: list[str]
 
 
-def salvage(data_dir: Path, write: Callable[[Iterator[bytes]], None], *, before: int | None = None) -> Salvaged:
+def salvage(
+    data_dir: Path, write: Callable[[Iterator[bytes]], None], *, before: int | None = None, keeps_corrupt: bool = False
+) -> Salvaged:
     """Passes the chunks of a backup to `write`. Applies no entry from the index `before` on.
+
+    Flipped bits are corrected. A row with worse corruption enters the backup only with `keeps_corrupt`.
 
     Raises NodeNotReady if the node lacks the cluster's data, InvalidField, StoreCorrupt, OtherFormat and OSError.
     """
@@ -76,6 +80,7 @@ def salvage(data_dir: Path, write: Callable[[Iterator[bytes]], None], *, before:
         raise NodeNotReady(_NO_DATA)
     try:
         with closing(ScratchStore(data_dir / STATE)) as store:
+            warnings = store.correct(keeps_corrupt=keeps_corrupt)
             with store.read() as view:
                 state = view.state()
             if before is not None and before <= state.applied_index:
@@ -91,7 +96,7 @@ def salvage(data_dir: Path, write: Callable[[Iterator[bytes]], None], *, before:
                 write(chunks)
     except lmdb.Error as error:
         raise unusable(data_dir / STATE, error) from error
-    warnings = [text for name, text in _NOTES.items() if (data_dir / name).exists()]
+    warnings += [text for name, text in _NOTES.items() if (data_dir / name).exists()]
     if tail.problem:
         warnings.append(f"the backup may lack entries that are not listed, because {tail.problem}")
     return Salvaged(header, contents, tail.commit_index, tail.last_index, tail.last_term, failure, missing, warnings)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
+from operator import itemgetter, lt
 
 import lmdb
 
@@ -12,7 +13,7 @@ BATCH_ROWS = 1_024
 BATCH_BYTES = 256 << 10
 
 Row = tuple[bytes, bytes]
-# Yields all rows of the table with this name, in key order. A batch may be empty.
+# Yields all rows of the table with this name, in key order: verified, and with their checksums. A batch may be empty.
 Batches = Callable[[str], Iterable[list[Row]]]
 
 
@@ -25,6 +26,11 @@ def take_batch(rows: Iterator[Row]) -> list[Row]:
         if size >= BATCH_BYTES:
             break
     return batch
+
+
+def ascends(previous_key: bytes, rows: list[Row]) -> bool:
+    keys = [previous_key, *map(itemgetter(0), rows)]
+    return all(map(lt, keys, keys[1:]))
 
 
 def batch_after(cursor: lmdb.Cursor[bytes], key: bytes) -> list[Row]:

@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -27,7 +27,10 @@ from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
-from raftsched.store.batches import Row, take_batch
+from raftsched.store.batches import Row, ascends, take_batch
+from raftsched.store.checksums import coverage
+from raftsched.store.checksums.cursor import CheckedCursor
+from raftsched.store.checksums.layout import RowCodec
 from raftsched.store.files import disk_space, large_values
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.readahead import Readahead
@@ -45,7 +48,7 @@ MOST_MAP_BYTES = 1 << 45
 LMDB_MAJOR = 0
 # The most concurrent read transactions, over all threads and processes.
 MAX_READERS = 1024
-# The errors that LMDB raises for corrupt pages.
+# The errors that LMDB raises for corrupt pages. A wrong checksum raises the first too.
 CORRUPTION_ERRORS = (
     lmdb.CorruptedError,
     lmdb.CursorFullError,
@@ -164,6 +167,10 @@ class Tables:
         return self.census  # released name
 
     @cached_property
+    def in_order(self) -> tuple[lmdb._Database, ...]:
+        return tuple(getattr(self, name) for name in TABLE_NAMES)
+
+    @cached_property
     def with_large_values(self) -> frozenset[lmdb._Database]:
         """The tables in which a value may take more than a few pages. They are read through files/large_values.py."""
         of_jobs = self.payloads, self.workflows, self.calendars, self.bulk_actions, self.audit, self.feed
@@ -174,6 +181,21 @@ class Tables:
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
+
+
+def _read_codecs(txn: lmdb.Transaction[bytes], tables: Tables) -> dict[Table, RowCodec]:
+    position = coverage.read(partial(txn.get, db=tables.meta))
+    return dict(zip(tables.in_order, coverage.codecs_at(position, TABLE_NAMES), strict=True))
+
+
+def open_cursor(txn: lmdb.Transaction[bytes], tables: Tables, table: Table, codec: RowCodec) -> Any:
+    """Returns a cursor that is wrapped as far as its table needs: a CheckedCursor if any row has a checksum."""
+    cursor, may_be_large = txn.cursor(table), table in tables.with_large_values
+    if not codec.end:
+        return large_values.LargeValueCursor(cursor) if may_be_large else cursor
+    # `extras` has the payloads of queued occurrences, which are often passed over.
+    is_large = (may_be_large or table is tables.extras) and txn.stat(table)["overflow_pages"] > 0
+    return CheckedCursor(cursor, codec, is_large)
 
 
 class Reader(Protocol):
@@ -191,6 +213,8 @@ class Reads(Reader, Protocol):
     shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
+
+    def get_each(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes | None]: ...
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         """Returns `get(table, key)[start:stop]`, or None, without reading the rest of a large value."""
@@ -217,6 +241,7 @@ class View:
         shared: dict[type, Any] | None = None,
     ) -> None:
         self.shared = {} if shared is None else shared
+        # Its own reads return rows as they are stored, and verify no checksum.
         self.txn = txn
         self.tables = tables
         # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
@@ -228,6 +253,13 @@ class View:
         # The table, key and offset of each read in `read_bytes`. A repeated read is cached, so it does not count.
         self._counted: set[tuple[Table, bytes, int]] = set()
 
+    @property
+    def codecs(self) -> Mapping[Table, RowCodec]:
+        if RowCodec not in self.shared:
+            self.shared[RowCodec] = _read_codecs(self.txn, self.tables)
+        found: Mapping[Table, RowCodec] = self.shared[RowCodec]
+        return found
+
     @cached_property
     def pace(self) -> Pace:
         """For a CPU-bound read. It sleeps, so neither the core thread nor the event loop may use it."""
@@ -235,7 +267,12 @@ class View:
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table not in self.tables.with_large_values:
-            return self.txn.get(key, None, table)
+            codec = self.codecs[table]
+            if (stored := self.txn.get(key, None, table)) is not None:
+                return codec.decode(key, stored)
+            if codec.end:
+                open_cursor(self.txn, self.tables, table, codec).verify_gap(key)
+            return None
         value = self.cursor(table).get(key)
         self._count_read((table, key, 0), value)
         return value
@@ -248,8 +285,12 @@ class View:
                 self._count_read((table, key, 0), value)
         return found
 
+    def get_each(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes | None]:
+        """Returns the value of each key, with None for a missing key."""
+        return [*map(dict(self.get_many(table, wanted)).get, wanted)]
+
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
-        part = large_values.LargeValueCursor(self.txn.cursor(table)).get_part(key, start, stop)
+        part = large_values.of(self.cursor(table)).get_part(key, start, stop)
         self._count_read((table, key, start), part)
         return part
 
@@ -259,8 +300,8 @@ class View:
             self.read_bytes += len(value)
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
-        cursor = self.txn.cursor(table)
-        return large_values.wrapped(cursor) if table in self.tables.with_large_values else cursor
+        cursor: lmdb.Cursor[bytes] = open_cursor(self.txn, self.tables, table, self.codecs[table])
+        return cursor
 
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table."""
@@ -268,8 +309,13 @@ class View:
 
     def batches(self, name: str) -> Iterator[list[Row]]:
         """Implements `Batches`."""
-        rows = iter(self.txn.cursor(getattr(self.tables, name)))
+        rows = iter(self.txn.cursor(table := getattr(self.tables, name)))
+        last_key = b""
         while batch := take_batch(rows):
+            self.codecs[table].verify(batch)
+            if not ascends(last_key, batch):
+                raise lmdb.CorruptedError(f"the keys of the table {name} are out of order")
+            last_key = batch[-1][0]
             yield batch
 
     @property
@@ -280,7 +326,7 @@ class View:
 
     def state(self) -> meta_rows.StateRow:
         """Returns this snapshot's applied index and term, clock, digest and counters."""
-        value = self.txn.get(meta_keys.META_STATE, db=self.tables.meta)
+        value = self.get(self.tables.meta, meta_keys.META_STATE)
         return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
@@ -290,6 +336,11 @@ class OpenScan(Protocol):
     def before_commit(self, written: Mapping[Table, Sequence[bytes]]) -> None: ...
 
     def close(self) -> None: ...
+
+
+def is_corruption(error: BaseException) -> bool:
+    """Whether a corrupt page or a wrong checksum has caused the error. Other causes of StoreCorrupt may be bugs."""
+    return isinstance(error, CORRUPTION_ERRORS) or isinstance(error.__cause__, CORRUPTION_ERRORS)
 
 
 def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
@@ -359,9 +410,12 @@ class Store:
         self.corruption = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
-        check_structure(path / "data.mdb")
+        self._check_structure()
         self._remove_leftovers()
         self._open()
+
+    def _check_structure(self) -> None:
+        check_structure(self.path / "data.mdb")
 
     def _remove_leftovers(self) -> None:
         """Removes the file that an interrupted `install` leaves behind."""
@@ -375,9 +429,18 @@ class Store:
             self._write = self._env.begin(write=True)
         return self._write
 
+    @cached_property
+    def codecs(self) -> Mapping[Table, RowCodec]:
+        """The codec of each table, as of the write transaction."""
+        return _read_codecs(self.write, self.tables)
+
+    def forget_codecs(self) -> None:
+        vars(self).pop("codecs", None)
+        self.shared.pop(RowCodec, None)
+
     def put(self, table: Table, key: bytes, value: bytes) -> None:
         """Writes a row that is no part of the digest."""
-        self.write.put(key, value, db=table)
+        self.write.put(key, self.codecs[table].encode(key, value), db=table)
         self.written[table].append(key)
 
     def write_deferred(self) -> None:
@@ -412,6 +475,7 @@ class Store:
         self.written.clear()
         self.known_prefixes.clear()
         self.shared.clear()
+        self.forget_codecs()
         if self._write is not None:
             self._write.abort()
             self._write = None
@@ -509,7 +573,7 @@ class Store:
             max_dbs=len(TABLE_NAMES),
             lib_version=LMDB_MAJOR,
         ) as target:
-            _copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
+            _copy_rows({name: view.txn.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path, *, is_placeholder: bool = False) -> None:
         """Replaces the whole store with an image (image.py) or a file from `copy_to`, which is moved into place.
@@ -654,7 +718,9 @@ def _check_copy(path: Path, map_size: int) -> None:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
             _check_format(path, txn, meta)
-            meta_rows.StateRow.unpack(txn.get(meta_keys.META_STATE, b"", db=meta))
+            get = partial(txn.get, db=meta)
+            codec = coverage.codecs_at(coverage.read(get), TABLE_NAMES)[TABLE_NAMES.index("meta")]
+            meta_rows.StateRow.unpack(codec.decode(meta_keys.META_STATE, get(meta_keys.META_STATE) or b""))
     except lmdb.Error as error:
         raise unusable(path, error) from error
     finally:

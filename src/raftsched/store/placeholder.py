@@ -7,11 +7,12 @@ even after a restart: the level and the members to reach its peers, and the gran
 from collections.abc import Iterator
 
 from raftsched.store.batches import Row
+from raftsched.store.checksums import coverage
 from raftsched.store.environment import STAGED_NAME, Store
 from raftsched.store.image import Image
 from raftsched.store.meta import meta_keys, meta_rows
 
-_KEPT = (meta_keys.META_FORMAT, meta_keys.META_LEVEL_RELEASE, meta_keys.META_MEMBERSHIP, meta_keys.META_ACCESS_MODE)
+_KEPT = (*coverage.EXEMPT, meta_keys.META_MEMBERSHIP, meta_keys.META_ACCESS_MODE)
 _KEPT_PREFIXES = (meta_keys.META_GRANT, meta_keys.META_REVOKED_TOKEN)
 
 
@@ -23,7 +24,8 @@ def install_placeholder(store: Store) -> None:
             kept = [
                 row for row in view.cursor(view.tables.meta) if row[0] in _KEPT or row[0].startswith(_KEPT_PREFIXES)
             ]
-            yield sorted([*kept, (meta_keys.META_STATE, meta_rows.StateRow().pack())])
+            kept.append((meta_keys.META_STATE, meta_rows.StateRow().pack()))
+            yield [(key, view.codecs[view.tables.meta].encode(key, value)) for key, value in sorted(kept)]
 
     with store.read() as view:
         Image(view, batches).write_to(store.path / STAGED_NAME)

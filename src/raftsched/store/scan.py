@@ -14,15 +14,17 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from operator import itemgetter, lt
+from operator import itemgetter
 from pathlib import Path
 from typing import TypeVar
 
 import lmdb
 
 from raftsched.model.errors import NodeNotReady
-from raftsched.store.batches import Row, batch_after, take_batch
+from raftsched.store.batches import Row, ascends, batch_after, take_batch
+from raftsched.store.checksums.layout import RowCodec
 from raftsched.store.environment import LMDB_MAJOR, TABLE_NAMES, Store, Table, View
+from raftsched.store.files.large_values import LargeValueCursor
 
 # The most bytes that one commit saves. Deleting large values is quick, but copying them all would stall the writer.
 SAVE_AT_ONCE_BYTES = 8 << 20
@@ -39,7 +41,8 @@ class _TableScan:
 
     name: str
     table: Table
-    # The number of rows and the highest key (b"" if there is none), as of the scan's commit.
+    # The codec, the number of rows and the highest key (b"" if there is none), as of the scan's commit.
+    codec: RowCodec
     rows: int
     last_key: bytes
     passes_left: int
@@ -77,7 +80,8 @@ class Scan:
                     table = getattr(view.tables, name)
                     cursor = view.cursor(table)
                     last_key = cursor.key() if cursor.last() else b""
-                    self._tables[name] = _TableScan(name, table, view.entries(table), last_key, self._passes)
+                    codec, rows = view.codecs[table], view.entries(table)
+                    self._tables[name] = _TableScan(name, table, codec, rows, last_key, self._passes)
                 self._store.scans.add(self)
             return read(view)
 
@@ -94,9 +98,9 @@ class Scan:
         while position < part.last_key:
             with self._store.read() as view, self._store.readahead.scanning():
                 rows, end = self._read(view, part, position)
+                part.codec.verify(rows)
                 count += len(rows)
-                keys = [position, *map(_KEY, rows)]
-                is_in_order = position < end and all(map(lt, keys, keys[1:]))
+                is_in_order = position < end and ascends(position, rows)
                 if not is_in_order or (end == part.last_key and count != part.rows):
                     raise lmdb.CorruptedError(f"the rows of the table {name} are incomplete or out of order")
             position = end
@@ -186,9 +190,9 @@ class _BeforeImages:
         if part.name not in self._tables:
             self._tables[part.name] = env.open_db(part.name.encode())
         with env.begin(self._tables[part.name], write=True) as txn:
-            cursor = txn.cursor()
+            cursor, old = txn.cursor(), LargeValueCursor(view.txn.cursor(part.table))
             keys = (part.unsaved.pop() for _ in range(len(part.unsaved)))
-            rows = ((key, view.get(part.table, key)) for key in keys if not cursor.set_key(key))
+            rows = ((key, old.get(key)) for key in keys if not cursor.set_key(key))
             batch = take_batch((key, b"" if value is None else _EXISTED + value) for key, value in rows)
             size = sum(len(key) + len(image) for key, image in batch)
             taken, free = env.info()["last_pgno"] * env.stat()["psize"], shutil.disk_usage(self._directory).free

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import lmdb
 
+from raftsched.store.checksums import correction
 from raftsched.store.environment import LMDB_MAJOR, TABLE_NAMES, Store, Tables, View, level_of
 from raftsched.store.files.readahead import Readahead
 from raftsched.store.files.structure import check_structure
@@ -19,6 +20,16 @@ class ScratchStore(Store):
     512 MiB of pages change, LMDB spills some into unused parts of the file, where no reader ever finds them.
     """
 
+    # Whether `correct` has changed any row.
+    _is_corrected = False
+
+    def correct(self, *, keeps_corrupt: bool) -> list[str]:
+        """See `correction.correct`."""
+        with self.readahead.scanning():
+            notes = correction.correct(self, keeps_corrupt=keeps_corrupt)
+        self._is_corrected = bool(notes)
+        return notes
+
     def commit(self) -> None:
         self.write_deferred()
         self._forget_written()
@@ -28,10 +39,15 @@ class ScratchStore(Store):
         yield View(self.write, self.tables)
 
     def revert(self) -> None:
-        """Discards all changes. The handles in `tables` are replaced."""
+        """Discards all changes but the corrections. The handles in `tables` are replaced."""
         self.abort()
         self._env.close()
         self._open()
+        if self._is_corrected:
+            self.correct(keeps_corrupt=True)
+
+    def _check_structure(self) -> None:
+        check_structure(self.path / "data.mdb", checks_order=False)
 
     def _remove_leftovers(self) -> None:
         """Leaves them."""
@@ -44,7 +60,7 @@ class ScratchStore(Store):
         try:
             # As in `check_end`, which would extend the file.
             if data.stat().st_size <= self._env.info()["last_pgno"] * self._env.stat()["psize"]:
-                check_structure(data, max_bytes=None)
+                check_structure(data, max_bytes=None, checks_order=False)
             self.tables = Tables(*(self._env.open_db(name.encode(), txn=self.write) for name in TABLE_NAMES))
             with self.read() as view:
                 release = view.get(view.tables.meta, meta_keys.META_LEVEL_RELEASE) or b""

@@ -15,8 +15,12 @@ import lmdb
 import xxhash
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
-from raftsched.store.files.large_values import LargeValueCursor, wrapped
+from raftsched.store.checksums import coverage
+from raftsched.store.checksums.cursor import CheckedCursor
+from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
+from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, open_cursor
+from raftsched.store.files import large_values
+from raftsched.store.meta.meta_keys import META_CHECKSUMS, META_STATE
 
 if TYPE_CHECKING:
     from raftsched.store.arrays import Ints
@@ -42,6 +46,9 @@ class Writer:
     their rows differently from `put`, so replacing one with another changes the digest.
 
     Invariant: every write, counted or not, adds its keys to `Store.written`.
+
+    Invariant: every read verifies the checksums (checksums/) of the rows on which its result depends. So does a
+    delete, which could otherwise remove the only trace of a row whose corrupt key equals another.
     """
 
     def __init__(self, store: Store) -> None:
@@ -79,16 +86,20 @@ class Writer:
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table in self._with_large_values:
-            return LargeValueCursor(self._store.write.cursor(table)).get(key)
-        return self._store.write.get(key, None, table)
+            return self.cursor(table).get(key)
+        if (stored := self._store.write.get(key, None, table)) is not None:
+            return self._store.codecs[table].decode(key, stored)
+        if (codec := self._store.codecs[table]).end:
+            open_cursor(self._store.write, self.tables, table, codec).verify_gap(key)
+        return None
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
-        return LargeValueCursor(self._store.write.cursor(table)).get_part(key, start, stop)
+        return large_values.of(self.cursor(table)).get_part(key, start, stop)
 
     def get_starts(self, table: lmdb._Database, wanted: Iterable[bytes], size_bytes: int) -> list[bytes | None]:
         """Returns the first bytes of each value, with None for a missing key."""
-        cursor = LargeValueCursor(self._store.write.cursor(table))
-        return [cursor.part(0, size_bytes) if cursor.set_key(key) else None for key in wanted]
+        cursor = large_values.of(self.cursor(table))
+        return [cursor.get_part(key, 0, size_bytes) for key in wanted]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
@@ -104,8 +115,11 @@ class Writer:
 
     def get_each(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[bytes | None]:
         """Returns the value of each key, with None for a missing key."""
+        if (codec := self._store.codecs[table]).end:
+            checked: CheckedCursor = open_cursor(self._store.write, self.tables, table, codec)
+            return checked.get_each(wanted)
         if self._has_large_values(table):
-            return LargeValueCursor(self._store.write.cursor(table)).get_each(wanted)
+            return large_values.LargeValueCursor(self._store.write.cursor(table)).get_each(wanted)
         return list(map(self._store.write.cursor(table).get, wanted))
 
     def get_consecutive(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
@@ -144,14 +158,35 @@ class Writer:
         """Whether any key has this prefix. The result is cached, so the prefix must be a constant."""
         known = self._known_prefixes[table]
         if table in self._written or prefix not in known:
-            cursor = self._store.write.cursor(table)
+            cursor = self.cursor(table) if prefix else self._store.write.cursor(table)
             known[prefix] = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
         return known[prefix]
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""
-        cursor = self._store.write.cursor(table)
-        return wrapped(cursor) if table in self._with_large_values else cursor
+        cursor: lmdb.Cursor[bytes] = open_cursor(self._store.write, self.tables, table, self._store.codecs[table])
+        return cursor
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether all rows have checksums, or are gaining them."""
+        return bool(self._store.codecs[self.tables.in_order[0]].end)
+
+    @property
+    def has_all_checksums(self) -> bool:
+        return self._store.codecs[self.tables.in_order[-1]].end == ABOVE_ALL_KEYS
+
+    def checksum_position(self) -> coverage.Position:
+        return coverage.read(partial(self.get, self.tables.meta))
+
+    def set_checksum_position(self, position: coverage.Position) -> None:
+        """The caller must rewrite the rows that the position passes, except META_STATE. Open cursors become invalid."""
+        meta = self.tables.meta
+        state = self.get(meta, META_STATE)
+        self.put(meta, META_CHECKSUMS, coverage.pack(position, partial(self.get, meta)))
+        self._store.forget_codecs()
+        if state is not None:
+            self._store.put(meta, META_STATE, state)
 
     def view(self) -> View:
         """Returns a view that includes the uncommitted writes."""
@@ -176,7 +211,7 @@ class Writer:
         self._hash, self.written_rows = counted
 
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
-        self._store.write.put(key, value, db=table)
+        self._store.write.put(key, self._store.codecs[table].encode(key, value), db=table)
         self._hash.update(self._tags[table] + key + value)
         self._written[table].append(key)
         self.written_rows += 1
@@ -186,20 +221,18 @@ class Writer:
         self._hash.update(self._tags[table] + b"~" + change)
 
     def put_noted(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
-        self._store.write.put(key, value, db=table)
+        self._store.write.put(key, self._store.codecs[table].encode(key, value), db=table)
         self._written[table].append(key)
         self.written_rows += 1
 
-    def put_many_noted(
-        self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[bytes | memoryview]
-    ) -> None:
-        self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
+    def put_many_noted(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+        self._store.write.cursor(table).putmulti(self._store.codecs[table].encode_rows(keys, values))
         self._written[table] += keys
         self.written_rows += len(keys)
 
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Like calling `put` for each row, with the same digest, in a third of the time."""
-        self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
+        self._store.write.cursor(table).putmulti(self._store.codecs[table].encode_rows(keys, values))
         self._hash.update(b"".join(chain.from_iterable(zip(repeat(self._tags[table]), keys, values))))
         self._written[table] += keys
         self.written_rows += len(keys)
@@ -211,19 +244,20 @@ class Writer:
 
         `append` is faster, and requires ascending keys above all existing ones. Raises ImpossibleState if they are not.
         """
-        given, added = self._store.write.cursor(table).putmulti(zip(keys, values, strict=True), append=append)
+        rows = self._store.codecs[table].encode_rows(keys, values)
+        given, added = self._store.write.cursor(table).putmulti(rows, append=append)
         if added != given:
             raise ImpossibleState(f"{given - added} of {given} rows could not be put in order")
         self._count(table, b"+", keys, values)
 
     def put_same(self, table: lmdb._Database, keys: Sequence[bytes], value: bytes) -> None:
         """Writes the same value under all keys."""
-        self._store.write.cursor(table).putmulti(zip(keys, repeat(value)))
+        self._store.write.cursor(table).putmulti(self._store.codecs[table].encode_rows(keys, [value] * len(keys)))
         self._count(table, b"=", keys, (value,))
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
         """Deletes a row, and returns whether it existed."""
-        deleted = self._store.write.delete(key, db=table)
+        deleted = self.cursor(table).set_key(key) and self._store.write.delete(key, db=table)
         if deleted:
             self._hash.update(self._tags[table] + b"-" + key)
             self._written[table].append(key)
@@ -232,6 +266,7 @@ class Writer:
 
     def delete_each(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Like calling `delete` for each key, with the same digest."""
+        self._verify_keys(table, keys)
         deleted = [*filter(partial(self._store.write.delete, db=table), keys)]
         self._hash.update((self._tags[table] + b"-").join([b"", *deleted]))
         self._written[table] += deleted
@@ -239,6 +274,7 @@ class Writer:
 
     def delete_many(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Deletes rows that must exist. Raises ImpossibleState if one does not."""
+        self._verify_keys(table, keys)
         cursor = self._store.write.cursor(table)
         for key in keys:
             if not cursor.set_key(key):
@@ -259,6 +295,10 @@ class Writer:
         delete()
         self._count(table, b"-", keys)
 
+    def _verify_keys(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
+        if keys and (codec := self._store.codecs[table]).end:
+            open_cursor(self._store.write, self.tables, table, codec).verify_keys(keys)
+
     def _has_large_values(self, table: lmdb._Database) -> bool:
         return table in self._with_large_values and self._store.write.stat(table)["overflow_pages"] > 0
 
@@ -269,7 +309,7 @@ class Writer:
 
 
 def has_at_least(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:
-    """Whether at least `count` keys, which must be 1 or more, have this prefix. A thousand keys take about 0.1 ms."""
+    """Whether at least `count` keys, which must be 1 or more, have this prefix. A thousand keys take about 0.5 ms."""
     cursor = writer.cursor(table)
     if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return False

@@ -17,7 +17,7 @@ from raftsched.node.alerts.alarm_watch import MAX_EXPIRING_GRANTS, MAX_STALLED_Q
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.node.reports import PeerNotes
 from raftsched.pki.pem import UnusableFile
-from raftsched.v1 import limit_pb2
+from raftsched.v1 import cluster_pb2, limit_pb2
 from raftsched.v1.access_pb2 import Grant
 from tests.unit.state.support.machines import Node, create_command
 
@@ -50,6 +50,12 @@ def test_a_node_that_stays_away_raises_one_alarm_under_any_leader(node: Node) ->
     assert watch_for(node, replace(away, node_id=2, leader_id=2), 10) == ["1 NODE_DOWN 3"]
     assert watch_for(node, LEADER, 1) == ["1 NODE_DOWN 3"]
     assert watch_for(node, LEADER, 10) == []
+
+
+@pytest.mark.parametrize("connected", [False, True])
+def test_a_corrupt_node_raises_an_alarm_at_once(node: Node, connected: bool) -> None:
+    corrupt = replace(PEERS[2], connected=connected, health=cluster_pb2.NODE_HEALTH_DIVERGED)
+    assert watch_for(node, replace(LEADER, peers=(*PEERS[:2], corrupt)), 0) == ["1 NODE_DOWN 3"]
 
 
 def test_each_open_circuit_breaker_has_an_alarm_until_a_probe_succeeds(node: Node) -> None:

@@ -30,7 +30,7 @@ def data_dir(tmp_path: Path) -> Path:
     (directory / "node.json").write_text("{}")
     with closing(Store(directory / "state")) as store:
         for size in (2 << 20, 10):
-            store.write.put(b"payload", bytes(size), db=store.tables.payloads)
+            store.put(store.tables.payloads, b"payload", bytes(size))
             store.commit()
     return directory
 

@@ -33,7 +33,8 @@ MAY_GROW = {
     "node.alerts.job_watch": "checks each job under a timed alert rule once in each term, in bounded slices",
 }
 # Loops look for new work after each entry. They may read this many rows for each further entry of the larger store.
-ROWS_PER_ENTRY = 15
+# A seek between two rows counts several times, because both rows are verified.
+ROWS_PER_ENTRY = 30
 # The commands whose examples need not write.
 READ_ONLY = {"relay_cancel", "set_level"}
 

@@ -58,7 +58,7 @@ def _other_problems(known: ClusterView) -> Iterator[HealthProblem]:
 
 
 def _peer_problem(peer: PeerView, this_node: int) -> HealthProblem | None:
-    if not peer.connected or peer.is_silent:
+    if (not peer.connected or peer.is_silent) and peer.health != cluster_pb2.NODE_HEALTH_DIVERGED:
         summary = f"Node {peer.node_id} at {peer.address} does not respond to node {this_node}."
         return problem("NODE", summary, _CHECK, node=peer.node_id)
     return _unhealthy_node(peer.node_id, peer.health) if peer.health in _WORDS else None

@@ -7,9 +7,10 @@ For both commands, the backup may be a named pipe or a standard stream.
 """
 
 import io
-import os
+import secrets
+import signal
 import sys
-import tempfile
+import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict, dataclass
@@ -214,14 +215,38 @@ def _temporary_file(file: Path) -> Iterator[Path]:
     The name is unique. If two backups to one path shared a temporary file, the slower one would keep writing to it
     after the faster one had renamed it.
     """
-    descriptor, name = tempfile.mkstemp(prefix=f"{file.name}.", suffix=".part", dir=file.absolute().parent)
-    os.close(descriptor)
-    partial = Path(name)
-    try:
-        yield partial
-    finally:
+    partial = file.absolute().with_name(f"{file.name}.{secrets.token_urlsafe(6)}.part")
+
+    def delete() -> None:
         with suppress(OSError):
             partial.unlink(missing_ok=True)
+
+    with _before_termination(delete):
+        partial.touch(0o600, exist_ok=False)
+        try:
+            yield partial
+        finally:
+            delete()
+
+
+@contextmanager
+def _before_termination(clean_up: Callable[[], None]) -> Iterator[None]:
+    """Calls `clean_up` if SIGTERM or SIGHUP arrives within the block. The signal then has its usual effect."""
+
+    def handle(number: int, _frame: object) -> None:
+        clean_up()
+        signal.signal(number, usual[number])
+        signal.raise_signal(number)
+
+    numbers = (signal.SIGTERM, *system.HANGUP_SIGNALS) if threading.current_thread() is threading.main_thread() else ()
+    usual = {int(one): handler for one in numbers if (handler := signal.getsignal(one)) != signal.SIG_IGN}
+    for number in usual:
+        signal.signal(number, handle)
+    try:
+        yield
+    finally:
+        for number, handler in usual.items():
+            signal.signal(number, handler)
 
 
 def _backup_order(connection: Connection, client: SyncClient) -> Sequence[str]:

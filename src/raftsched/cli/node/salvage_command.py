@@ -30,8 +30,9 @@ if TYPE_CHECKING:
     metavar="INDEX",
     help="Leave out this log entry and all later ones.  [default: the first entry that fails]",
 )
+@click.option("--keep-corrupt", is_flag=True, help="Include corrupt rows that cannot be corrected, and list them.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
-def salvage(file: Path, data_dir: Path, before: int | None, as_json: bool) -> None:
+def salvage(file: Path, data_dir: Path, before: int | None, keep_corrupt: bool, as_json: bool) -> None:
     """Write a backup of a stopped node to FILE.
 
     Use it when the nodes cannot run, for example because a log entry cannot be applied. The backup has the node's state
@@ -53,11 +54,12 @@ def salvage(file: Path, data_dir: Path, before: int | None, as_json: bool) -> No
     as_json, is_piped = chosen_connection(as_json=as_json).as_json, check_target(file)
     with exit_on_failure(as_json=as_json), stopped_node(data_dir):
         try:
-            salvaged = salvage_node(data_dir, partial(write_backup, file), before=before)
+            salvaged = salvage_node(data_dir, partial(write_backup, file), before=before, keeps_corrupt=keep_corrupt)
         except InvalidField as error:
             raise click.BadParameter(error.message, param_hint="--before") from error
         except (NodeNotReady, StoreCorrupt) as error:
-            raise Failure(error.message, reason=error.reason, advice="use another node's directory") from error
+            advice = "use another node's directory, or see docs/operating/corruption.md"
+            raise Failure(error.message, reason=error.reason, advice=advice) from error
     for warning in salvaged.warnings:
         warn(warning)
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):

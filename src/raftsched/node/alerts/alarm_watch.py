@@ -22,6 +22,7 @@ from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.circuits import tripped_circuits
 from raftsched.v1 import access_pb2, alert_pb2
 from raftsched.v1.alert_pb2 import Alert
+from raftsched.v1.cluster_pb2 import NODE_HEALTH_DIVERGED
 
 MAX_STALLED_QUEUES = 100
 MAX_EXPIRING_GRANTS = 100
@@ -88,8 +89,10 @@ class AlarmWatch:
             (subject, False) for subject in alarms if subject not in present and _is_responsible_for(view, subject)
         ]
         self._differs_since_s = {one: self._differs_since_s.get(one, now_s) for one in differences}
+        # A corrupt node does not return by itself, so its alarm need not wait.
+        corrupt = {peer.node_id for peer in view.peers if peer.health == NODE_HEALTH_DIVERGED}
         for (subject, is_present), since_s in self._differs_since_s.items():
-            if is_present and now_s - since_s >= _raise_after_s(present[subject]):
+            if is_present and (subject.node in corrupt or now_s - since_s >= _raise_after_s(present[subject])):
                 report.raised.append(present[subject])
             elif not is_present and now_s - since_s >= _RESOLVE_LATER_S.get(subject.kind, RESOLVE_AFTER_S):
                 report.resolved.append(alarms[subject].id)
@@ -123,7 +126,10 @@ class AlarmWatch:
             message = f"There are more than {view.dead_letter_quota:,} dead letters."
             yield Alert(kind=alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS, message=message)
         for peer in view.peers:
-            if not peer.connected:
+            if peer.health == NODE_HEALTH_DIVERGED:
+                message = f"Node {peer.node_id} at {peer.address} has corrupt data. Rebuild it with `raftsched repair`."
+                yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
+            elif not peer.connected:
                 message = f"Node {peer.node_id} at {peer.address} does not respond."
                 yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
         for kind, texts in (

@@ -21,12 +21,15 @@ from raftsched.state.rules.job_keys import outdating
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.retention import compaction, reindexing
 from raftsched.store import keys
+from raftsched.store.checksums import migration as checksums
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
 from raftsched.store.meta import eviction_rows, meta_keys
 
 # The most executions that one command moves out of each ready queue of an earlier level.
 MIGRATED_AT_ONCE = 2_000
+# The most rows that gain their checksums in one command.
+CHECKSUMMED_AT_ONCE = 2_000
 
 
 def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Done:
@@ -40,6 +43,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     if command.level != context.level + 1:
         raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
     check_level("the cluster", command.level, command.release)
+    checksum_position = context.writer.checksum_position()
     context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
@@ -47,6 +51,10 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
         eviction_rows.put_initial_budget(context.writer, SizeBudget(command.budget_bytes, command.budget_percent))
     for begin in _MIGRATIONS.get(command.level, ()):
         begin(context)
+    if command.level >= levels.CHECKSUMS:
+        # The position's own checksum covers the two rows above.
+        context.writer.set_checksum_position(checksum_position)
+        checksums.advance(context.writer, CHECKSUMMED_AT_ONCE)
     return Done()
 
 
@@ -68,6 +76,16 @@ def migrate_some(context: ApplyContext, limit: int, most_rows: int) -> None:
         advance(context, min(limit, most_rows))
     search_texts.migrate_some(context, min(limit, most_rows))
     _move_backlog(context, limit)
+
+
+def lacks_checksums(context: ApplyContext) -> bool:
+    return context.level >= levels.CHECKSUMS and not context.writer.has_all_checksums
+
+
+def add_checksums(context: ApplyContext, limit: int) -> None:
+    """Unlike the other migrations, this one takes space. So it waits, like backfills, while the disks are full."""
+    if lacks_checksums(context):
+        checksums.advance(context.writer, min(limit, CHECKSUMMED_AT_ONCE))
 
 
 def _move_backlog(context: ApplyContext, limit: int = MIGRATED_AT_ONCE) -> None:

@@ -17,6 +17,7 @@ from operator import attrgetter, not_
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints
+from raftsched.store.checksums.layout import CHUNK_BYTES
 from raftsched.store.environment import Reads
 from raftsched.store.executions import blocks, values
 from raftsched.store.executions.batch import ExecutionBatch
@@ -31,7 +32,7 @@ INLINE_RESULT_BYTES, INLINE_ERRORS_BYTES = 64, 512
 BLOCK_COST, BYTES_PER_RECORD = 64, 512
 
 # So much of a large row is on its first page.
-_FIRST_PAGE_BYTES = 4_080
+_FIRST_PAGE_BYTES = CHUNK_BYTES
 _CACHED_BLOCKS = 24
 # Freeing blocks may wait for the disk at each, and can be preempted only after this many.
 _BLOCKS_AT_ONCE = 32

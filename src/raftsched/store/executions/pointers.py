@@ -102,7 +102,7 @@ class PointerReader:
             for _, positions in arrays.positions_by_value(pages.searchsorted(of_each) // _PAGES_AT_ONCE):
                 pointers[positions] = self.in_pages(ids[positions])
             return pointers
-        joined = b"".join(map(_full, map(self._reads.cursor(self._table).get, arrays.as_keys(pages))))
+        joined = b"".join(map(_full, self._reads.get_each(self._table, arrays.as_keys(pages))))
         found: Ints = np.frombuffer(joined, _NUMBER)[pages.searchsorted(of_each) * PAGE_IDS + offsets]
         return found
 

@@ -15,11 +15,14 @@ from itertools import pairwise
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, keys
+from raftsched.store.checksums.layout import CHECKSUM_BYTES, value_bytes
 from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
 
 # The key of the first piece, and the size of the whole value.
 _REFERENCE = struct.Struct(">QI")
+# This bit of the size says that the pieces leave room for their checksums. It is set from level 6 on.
+_LEAVES_ROOM = 1 << 31
 # LMDB rounds a row of more than half a page up to whole pages, so 2,100 bytes would take 4,096. A value's first piece
 # therefore fills whole pages, and the rest is cut into pieces of which five fill a leaf.
 _PAGE_BYTES, _PAGE_HEADER_BYTES, _PIECE_BYTES = 4_096, 16, 798
@@ -35,18 +38,22 @@ class Reference(bytes):
     @property
     def value_bytes(self) -> int:
         size: int = _REFERENCE.unpack(self)[1]
-        return size
+        return size % _LEAVES_ROOM
 
     def piece_keys(self) -> list[bytes]:
         first, size = _REFERENCE.unpack(self)
         return list(map(keys.pack_id, range(first, first + len(_piece_starts(size)))))
 
 
-def _piece_starts(size: int) -> Sequence[int]:
+def _piece_starts(flagged_size: int) -> Sequence[int]:
+    leaves_room, size = divmod(flagged_size, _LEAVES_ROOM)
     if size > _MOST_CUT_BYTES:
         return (0,)
     pages = (size + _PAGE_HEADER_BYTES) // _PAGE_BYTES
-    return (0, *range(pages * _PAGE_BYTES - _PAGE_HEADER_BYTES if pages else _PIECE_BYTES, size, _PIECE_BYTES))
+    first, later = pages * _PAGE_BYTES - _PAGE_HEADER_BYTES if pages else _PIECE_BYTES, _PIECE_BYTES
+    if leaves_room:
+        first, later = value_bytes(first), later - CHECKSUM_BYTES
+    return (0, *range(first, size, later))
 
 
 def store_large(writer: Writer, values: Sequence[bytes], most_bytes: int) -> Sequence[bytes]:
@@ -56,15 +63,15 @@ def store_large(writer: Writer, values: Sequence[bytes], most_bytes: int) -> Seq
     table = writer.tables.execution_values
     cursor = writer.cursor(table)
     first = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 1
-    replaced = list(values)
+    replaced, flag = list(values), _LEAVES_ROOM * writer.has_checksums
     pieces: list[bytes] = []
     for at, value in enumerate(values):
         if (size := len(value)) > most_bytes:
-            replaced[at] = Reference(_REFERENCE.pack(first + len(pieces), size))
-            if size <= _PIECE_BYTES:
+            replaced[at] = Reference(_REFERENCE.pack(first + len(pieces), flag + size))
+            if size <= _PIECE_BYTES - CHECKSUM_BYTES:
                 pieces.append(value)
             else:
-                pieces += [value[start:stop] for start, stop in pairwise((*_piece_starts(size), size))]
+                pieces += [value[start:stop] for start, stop in pairwise((*_piece_starts(flag + size), size))]
     writer.put_many(table, arrays.as_keys(arrays.id_range(first, len(pieces))), pieces, append=True)
     return replaced
 

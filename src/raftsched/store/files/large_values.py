@@ -13,7 +13,7 @@ from __future__ import annotations
 import ctypes
 import mmap
 from collections.abc import Iterable, Iterator
-from typing import Any, cast
+from typing import Any
 
 import lmdb
 
@@ -132,10 +132,5 @@ class LargeValueCursor:
 
 
 def of(cursor: lmdb.Cursor[bytes] | LargeValueCursor) -> LargeValueCursor:
-    """Gives the cursor of any table the methods `size` and `part`."""
-    return cursor if isinstance(cursor, LargeValueCursor) else LargeValueCursor(cursor)
-
-
-def wrapped(cursor: lmdb.Cursor[bytes]) -> lmdb.Cursor[bytes]:
-    """Returns a LargeValueCursor under the type of LMDB's cursors, which cannot be subclassed."""
-    return cast("lmdb.Cursor[bytes]", LargeValueCursor(cursor))
+    """Gives the cursor of any table the methods `size` and `part`, which a wrapped cursor has already."""
+    return cursor if hasattr(type(cursor), "part") else LargeValueCursor(cursor)  # type: ignore[return-value,arg-type]

@@ -1,7 +1,7 @@
 """Checks an LMDB file's structure before LMDB opens it, because following a corrupt page could crash the process.
 
 LMDB has no checksums. This check verifies that every page fits its position in the tree, and is used only once. It
-cannot see corruption inside values; replicas find that by comparing their content (store/content.py).
+cannot see corruption inside rows, which store/checksums/ finds.
 """
 
 import os
@@ -27,17 +27,18 @@ _SHRUNK = re.compile(r"(.*) DB: overflow page \d+ header mp_pages (\d+) != OVPAG
 _USED = re.compile(r"(.*) DB: walked (\d+) overflow pages, record says (\d+)")
 
 
-def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
+def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES, checks_order: bool = True) -> None:
     """Raises StoreCorrupt, with the file's name and the problem found. Nothing may have the file open for writing.
 
-    A file is not checked if it is missing, empty or larger than `max_bytes` (None: no limit).
+    A file is not checked if it is missing, empty or larger than `max_bytes` (None: no limit). Keys that are out of
+    order crash nothing, and pass without `checks_order`.
     """
     size = data.stat().st_size if data.exists() else 0
     if size == 0 or (max_bytes is not None and size > max_bytes):
         return
     try:
         with data.open("rb") as file:
-            found = _HarmVerifier(file, size).verify()  # type: ignore[no-untyped-call]
+            found = _HarmVerifier(file, size, checks_order).verify()  # type: ignore[no-untyped-call]
     except (VerifyError, struct.error, LookupError, ValueError) as error:
         found = [str(error)]
     if found:
@@ -66,12 +67,15 @@ def check_end(environment: lmdb.Environment, data: Path) -> None:
 class _HarmVerifier(_Verifier):
     """Drops the harmless problems that LMDB itself causes, before they count towards the verifier's limit of 200."""
 
-    def __init__(self, file: BinaryIO, size: int) -> None:
+    def __init__(self, file: BinaryIO, size: int, checks_order: bool) -> None:
         super().__init__(file, size)  # type: ignore[no-untyped-call]
+        self._checks_order = checks_order
         # By table: the overflow pages that shortened values have kept.
         self._spare: Counter[str] = Counter()
 
     def err(self, msg: str) -> None:
+        if "keys out of order" in msg and not self._checks_order:
+            return
         shrunk, used = _SHRUNK.fullmatch(msg), _USED.fullmatch(msg)
         if shrunk and int(shrunk[2]) > int(shrunk[3]):
             self._spare[shrunk[1]] += int(shrunk[2]) - int(shrunk[3])

@@ -38,7 +38,7 @@ class _Pages:
     def __init__(self, reads: Reads, jobs: Ints) -> None:
         first_ids = arrays.distinct(jobs & -PAGE_IDS)
         self.keys = arrays.as_keys(first_ids)
-        pages = [page or b"" for page in map(reads.cursor(reads.tables.job_heads).get, self.keys)]
+        pages = [page or b"" for page in reads.get_each(reads.tables.job_heads, self.keys)]
         self.sizes = list(map(len, pages))
         self.joined = bytearray().join(pages)
         self.entries = np.frombuffer(self.joined, ENTRY)
@@ -79,8 +79,8 @@ class JobHeads:
         np.frombuffer(pages.joined, _OPAQUE)[pages.places] = np.frombuffer(changed, _OPAQUE)
         # The digest covers the heads instead of their pages, which may be PAGE_IDS times as large.
         writer.note(writer.tables.job_heads, arrays.pack(self.ids) + changed)
-        joined = memoryview(pages.joined)
-        values = (joined[start:stop] for start, stop in pairwise(accumulate(pages.sizes, initial=0)))
+        joined = bytes(pages.joined)
+        values = [joined[start:stop] for start, stop in pairwise(accumulate(pages.sizes, initial=0))]
         writer.put_many_noted(writer.tables.job_heads, pages.keys, values)
 
 

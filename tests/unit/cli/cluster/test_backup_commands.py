@@ -2,6 +2,9 @@
 
 import errno
 import json
+import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -13,6 +16,15 @@ from raftsched.node.identity import RESTORING
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
 from tests.unit.cli.cluster.backup_support import backup_of
+
+
+def test_a_terminated_backup_leaves_no_file(tmp_path: Path) -> None:
+    program = (
+        "import pathlib, signal; from raftsched.cli.cluster.backup_commands import write_backup;"
+        "write_backup(pathlib.Path('b'), map(signal.raise_signal, [signal.SIGTERM]))"
+    )
+    assert subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=False).returncode == -signal.SIGTERM
+    assert not [*tmp_path.iterdir()]
 
 
 def test_a_directory_that_is_not_there_is_named(tmp_path: Path) -> None:

@@ -57,7 +57,7 @@ def test_a_truncated_membership_row_is_reported_as_corruption(tmp_path: Path) ->
     with pytest.raises(StoreCorrupt, match="membership"):
         meta_rows.unpack_membership(bytes(8))
     change(node, FIRST)
-    node.store.write.put(meta_keys.META_MEMBERSHIP, b"short", db=node.store.tables.meta)
+    node.store.put(node.store.tables.meta, meta_keys.META_MEMBERSHIP, b"short")
     node.machine.commit()
     with pytest.raises(StoreCorrupt):
         node.reopen()

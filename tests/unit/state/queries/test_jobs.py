@@ -56,7 +56,7 @@ def test_an_unknown_id_is_no_job(state: Rows, job: int) -> None:
 
 def test_a_name_belongs_to_its_namespace(state: Rows) -> None:
     job = state.add_job(state.add_profile(), name="nightly")
-    state.store.write.put(keys.job_name("default", "nightly"), keys.pack_id(job), db=state.store.tables.names)
+    state.store.put(state.store.tables.names, keys.job_name("default", "nightly"), keys.pack_id(job))
     state.store.commit()
     with state.store.read() as view:
         found = find_job_by_name(view, "default", "nightly")

@@ -100,6 +100,7 @@ def _add_resources(node: Node, size: int, job: int) -> None:
             command_pb2.OpenSession(worker=name, queues=[name], ttl_ms=HOUR_MS),
             command_pb2.ClaimKey(namespace="default", key=name, execution=execution, token=block.token, keep_ms=DAY_MS),
             _grant(name),
+            _grant(f"{name}-2"),
         )
     for change in (command_pb2.PauseJob, command_pb2.CancelJob):
         _do(node, *[change(job=one) for one in node.create(size, due_ms=START_MS + DAY_MS)])

@@ -353,14 +353,17 @@ class Node:
 
     def _stored(self, name: str) -> list[tuple[bytes, bytes]]:
         self.store.write_deferred()
-        return list(self.store.write.cursor(getattr(self.store.tables, name)))
+        # Tests read all tables very often, and decoding each as one batch is faster than a checked cursor.
+        if not (stored := dict(self.store.write.cursor(table := getattr(self.store.tables, name)))):
+            return []
+        return [*zip(stored, self.store.codecs[table].decode_all([*stored], [*stored.values()]), strict=True)]
 
     def _row(self, table: str, key: bytes) -> bytes:
         if table == "jobs":
             return job_table.get_all(Writer(self.store), [key])[0]
         if table == "executions":
             return ExecutionReader(Writer(self.store)).get_all([key])[0]
-        value = self.store.write.get(key, db=getattr(self.store.tables, table))
+        value = Writer(self.store).get(getattr(self.store.tables, table), key)
         assert value is not None
         return value
 

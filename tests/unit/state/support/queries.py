@@ -152,5 +152,5 @@ class Rows:
         self._put("leases", keys.lease(session, token), row.pack())
 
     def _put(self, table: str, key: bytes, value: bytes) -> None:
-        self.store.write.put(key, value, db=getattr(self.store.tables, table))
+        self.store.put(getattr(self.store.tables, table), key, value)
         self.store.commit()

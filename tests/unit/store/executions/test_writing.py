@@ -11,6 +11,7 @@ from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.earlier.components import components_at
 from raftsched.store import arrays, keys, rows
+from raftsched.store.checksums import migration
 from raftsched.store.content import content_hash
 from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.environment import Store
@@ -259,8 +260,11 @@ def test_records_are_read_without_errors_and_an_error_with_few_others(kept: Kept
     assert view.read_bytes < 15_000 + blocks.ENOUGH_ERRORS_BYTES
 
 
-@pytest.mark.parametrize("size", [798, 799, 1_400, 2_100, 4_079, 4_080, 4_081, 8_200, 16_384, 16_385])
-def test_a_value_takes_at_most_a_quarter_more_than_its_size(kept: Kept, size: int) -> None:
+@pytest.mark.parametrize("size", [794, 795, 798, 799, 1_400, 2_100, 4_077, 4_079, 4_080, 4_081, 8_200, 16_384, 16_385])
+@pytest.mark.parametrize("has_checksums", [False, True])
+def test_a_value_takes_at_most_a_quarter_more_than_its_size(kept: Kept, size: int, has_checksums: bool) -> None:
+    if has_checksums:
+        migration.advance(kept.writer, 1_000)
     stored = [kept.rng.randbytes(size) for _ in range(200)]
     references = [*map(values.Reference, values.store_large(kept.writer, stored, 0))]
     assert kept.writer.view().used_bytes <= 200 * size * 1.25 + 4 * 4_096
