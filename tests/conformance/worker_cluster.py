@@ -1,6 +1,7 @@
 """Scripted fake nodes, with the suite's program as their worker."""
 
 import contextlib
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,8 @@ from tests.conformance.running import Program
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
 
 SLOTS = 4
+# This is shorter than any test's heartbeat interval.
+_BURST_S = 0.1
 
 
 class WorkerCluster(ScriptedCluster):
@@ -19,6 +22,7 @@ class WorkerCluster(ScriptedCluster):
     program: Program
     # The handler `hold` runs until this file exists.
     gate: Path
+    _burst_ends_s = 0.0
 
     async def __aexit__(self, *exception: object) -> None:
         """Raises ProtocolViolation if the worker has sent a report that a real node would refuse."""
@@ -120,6 +124,12 @@ class WorkerCluster(ScriptedCluster):
 
     def failures(self) -> dict[int, worker_pb2.Failure]:
         return {failure.execution_id: failure for fail in self.all_messages("fail") for failure in fail.failures}
+
+    def _requeue_unlisted(self, session: int, tokens: list[int]) -> None:
+        """Counts a burst of heartbeats as one. They pile up while this process stalls, and predate its next lease."""
+        if (now_s := time.monotonic()) >= self._burst_ends_s:
+            self._burst_ends_s = now_s + _BURST_S
+            super()._requeue_unlisted(session, tokens)
 
 
 StartCluster = Callable[..., contextlib.AbstractAsyncContextManager[WorkerCluster]]
