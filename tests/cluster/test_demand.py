@@ -11,10 +11,10 @@ from tests.waiting import DEADLINE_S
 
 def test_all_nodes_keep_a_pool_between_jobs_even_after_a_restart(cluster: Cluster) -> None:
     def demands() -> set[tuple[int, int]]:
-        cluster.wait_caught_up()
         found = set()
         for number in cluster.nodes:
-            with urlopen(f"{cluster.http_url(number)}/api/demand?queues=default", timeout=DEADLINE_S) as response:
+            url = f"{cluster.http_url(number)}/api/demand?queues=default&linearizable=true"
+            with urlopen(url, timeout=DEADLINE_S) as response:
                 figures = json.load(response)
             found.add((figures["demand"], figures["recent"]))
         return found
