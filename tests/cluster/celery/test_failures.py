@@ -8,10 +8,11 @@ from celery import chain, chord, states
 from celery.exceptions import ChordError, OperationalError, WorkerLostError
 
 from raftsched.client import ExecutionState, JobState
+from raftsched.client.transport import breaker
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
-from tests.waiting import sleep_while, until
+from tests.waiting import DEADLINE_S, sleep_while, until
 
 SESSION_TTL_S = SESSION_TTL_MS / 1000
 WORKER_LOST = "billiard.exceptions.WorkerLostError"
@@ -96,9 +97,14 @@ def test_a_shared_rate_limit_covers_all_workers(new_shop: NewShop, node: Cluster
     assert burst + per_s * (time.monotonic() - began_s) >= 20
 
 
-def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_node: Cluster) -> None:
+def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_node: Cluster, monkeypatch) -> None:
     """#8082. A task that ends during the outage sends the rest of its chain afterwards."""
     shop = new_shop(single_node, {"send_timeout": 0.3})
+    # This process uses the short timeout only during the outage, because a busy node may need longer.
+    sender = shop.app.connection_for_write().transport.broker._cluster
+    sender.send_timeout = DEADLINE_S
+    for name in ("_MIN_PROBE_S", "_MAX_PROBE_S"):
+        monkeypatch.setattr(breaker, name, DEADLINE_S)
     worker = shop.start_worker()
     running, chained = (
         shop.send("hold_late", "running"),
@@ -111,8 +117,10 @@ def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_nod
 
     single_node.nodes[1].kill()
     shop.release("first")
+    sender.send_timeout = 0.3
     with pytest.raises(OperationalError):
         shop.send("note", "refused", retry=False)
+    sender.send_timeout = DEADLINE_S
     sleep_while("the outage outlasts the session", SESSION_TTL_S + 1)
     single_node.nodes[1].start()
     shop.start_worker("--pool=threads")
