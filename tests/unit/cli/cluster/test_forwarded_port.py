@@ -7,8 +7,9 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
-from raftsched.cli.cluster import node_reports, verify_command
+from raftsched.cli.cluster import verify_command
 from raftsched.cli.main import main
+from raftsched.client.transport import failover
 from raftsched.v1 import cluster_pb2
 from tests.cluster.processes import free_ports
 from tests.unit.cli.fake_node import FakeNode
@@ -39,7 +40,8 @@ class Forwarded(FakeNode):
 
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Forwarded]:
-    monkeypatch.setattr(node_reports, "NODE_TIMEOUT_S", 1.0)
+    # The members refuse connections at once, and are not tried again.
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
     monkeypatch.setattr(verify_command, "_SILENCE_S", 0.2)
     forwarded = Forwarded()
     yield forwarded

@@ -35,6 +35,7 @@ from raftsched.client.messages import batches
 from raftsched.client.transport import channels, failover
 from raftsched.client.transport.target import Target
 from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
+from tests.waiting import DEADLINE_S
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
@@ -195,6 +196,8 @@ async def test_a_hung_node_is_skipped_during_its_cooldown(monkeypatch: pytest.Mo
         async with Client([hanging.address, healthy.address]) as client:
             for _ in range(50):
                 await client.status()
+                if hanging.requests:
+                    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
         assert len(hanging.requests) == 1
         assert len(healthy.requests) == 50
 
@@ -261,8 +264,9 @@ async def test_a_write_whose_node_died_has_an_unknown_outcome(
         await asyncio.gather(*died)
 
 
-async def test_no_node_at_all_is_unavailable() -> None:
-    async with Client(["127.0.0.1:1"], timeout_s=0.2) as client:
+async def test_no_node_at_all_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
+    async with Client(["127.0.0.1:1"]) as client:
         with pytest.raises(Unavailable) as raised:
             await client.cancel(1)
         assert raised.value.reason == "UNAVAILABLE"

@@ -106,6 +106,7 @@ async def test_a_peer_that_cannot_stream_gets_unary_calls(connect, monkeypatch, 
     async with JobsNode() as node:
         create = connect(node.address)
         await create()
+        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
         before = len(streams)
         await create()
         assert len({request.request_id for request in node.requests}) == 2
