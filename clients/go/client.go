@@ -32,6 +32,9 @@ const (
 	firstAttemptTimeout = 3 * time.Second
 	firstPause          = 50 * time.Millisecond
 	longestPause        = 2 * time.Second
+	// A retry needs this much time, or a tenth of a shorter call's. With less, it would probably time out, and so turn a
+	// definite failure into an unknown outcome.
+	shortestRetry = 100 * time.Millisecond
 	// How long the client avoids a node after an error, and after a timeout.
 	avoidAfterError   = time.Second
 	avoidAfterTimeout = 15 * time.Second
@@ -101,6 +104,8 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
 		defer cancel()
 	}
+	deadline, _ := ctx.Deadline()
+	retryBy := deadline.Add(-min(shortestRetry, time.Until(deadline)/10))
 	var uploadTime time.Duration
 	if size := proto.Size(request.(proto.Message)); size > largeRequestBytes {
 		select {
@@ -111,7 +116,6 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			failure.cause = ctx.Err()
 			return failure
 		}
-		deadline, _ := ctx.Deadline()
 		uploadTime = min(time.Duration(size)*time.Second/slowestBytesPerSecond, time.Until(deadline)/2)
 	}
 	message := proto.Clone(request.(proto.Message))
@@ -168,7 +172,6 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		}
 		inDoubt = inDoubt || got.lost
 		// Retries with even less time would only lengthen the backlog.
-		deadline, _ := ctx.Deadline()
 		isTooLate := got.shed && attempt >= len(c.nodes) && deadline.Sub(began) <= timeout
 		// This attempt was rejected, but an earlier attempt may still have taken effect.
 		if inDoubt && (isTooLate || failure.Reason == "DISKS_NEARLY_FULL") {
@@ -183,7 +186,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		if (requestID != "" || isBulk) && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && got.reached) {
 			inDoubt = true
 		}
-		if bestError == nil || !failure.fromNetwork() || bestError.fromNetwork() && ctx.Err() == nil {
+		// gRPC may notice the deadline before ctx does.
+		hasTime := ctx.Err() == nil && time.Now().Before(retryBy)
+		if bestError == nil || !failure.fromNetwork() || bestError.fromNetwork() && hasTime {
 			bestError = failure
 		}
 		// A connection that is still being set up when the caller's own deadline ends is not suspect.
@@ -203,6 +208,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			sleep(ctx, delay+mathrand.N(delay/2))
 		} else if delay == 0 && attempt%len(c.nodes) == 0 {
 			pause = backOff(ctx, pause)
+		}
+		if !time.Now().Before(retryBy) {
+			<-ctx.Done()
 		}
 		if bestError.cause = ctx.Err(); bestError.cause != nil {
 			if inDoubt {

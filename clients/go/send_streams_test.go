@@ -254,6 +254,25 @@ func TestAnOverloadedNodeKeepsItsConnectionAndSetsTheDelay(t *testing.T) {
 	equal(t, len(n.arrivals), 0)
 }
 
+// lateContext ends some time after its deadline, as on a busy host.
+type lateContext struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestNoRetryBeginsWithoutTimeForIt(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 4*firstPause)
+	defer cancel()
+	attempts := 0
+	jobs := pb.NewJobServiceClient(newScriptedNode(t).client)
+	_, err := jobs.CreateJob(lateContext{ctx, time.Now()}, &pb.CreateJobRequest{}, grpc.OnFinish(func(error) { attempts++ }))
+	equal(t, errors.Is(err, context.DeadlineExceeded), true)
+	equal(t, attempts <= 1, true)
+}
+
 func TestANodeThatRespondsAfterATimeoutIsNoLongerAvoided(t *testing.T) {
 	n := newScriptedNode(t)
 	node := n.client.nodes[0]

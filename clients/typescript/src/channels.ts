@@ -55,6 +55,11 @@ export const CALL_OPTIONS: Shape<CallOptions> = { signal: "an AbortSignal", time
 const CONNECT_MS = 5_000;
 export const FIRST_PAUSE_MS = 50;
 export const LONGEST_PAUSE_MS = 2_000;
+/**
+ * A retry needs this much time, or a tenth of a shorter call's. With less, it would probably time out, and so turn a
+ * definite failure into an unknown outcome.
+ */
+const SHORTEST_RETRY_MS = 100;
 /** How long the client avoids a node after an error, and after a timeout. */
 const AVOID_AFTER_ERROR_MS = 1_000;
 const AVOID_AFTER_TIMEOUT_MS = 15_000;
@@ -136,7 +141,8 @@ export class Channels {
     let inDoubt = false;
     let attemptTimeoutMs = FIRST_ATTEMPT_MS + extraMs;
     let pauseMs = FIRST_PAUSE_MS;
-    for (let attempts = 1; !bestError || performance.now() < deadlineMs; attempts++) {
+    const retryByMs = deadlineMs - Math.min(SHORTEST_RETRY_MS, (deadlineMs - performance.now()) / 10);
+    for (let attempts = 1; !bestError || performance.now() < retryByMs; attempts++) {
       signal?.throwIfAborted();
       const node = this.#pick();
       const paused = isCreate && node.sends.pause;

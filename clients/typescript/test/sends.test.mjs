@@ -108,6 +108,17 @@ test("waiting creates leave a node that cannot serve", async (t) => {
   await second;
 });
 
+test("no retry begins without the time for it", async (t) => {
+  let nowMs = performance.now();
+  t.mock.method(performance, "now", () => nowMs);
+  const { client, next } = await scriptedNode(t);
+  const [created, first] = [client.create("mail", { timeoutMs: 60_000 }), await next()];
+  nowMs += 59_950;
+  first.respond({ case: "error", value: { code: status.UNAVAILABLE, message: "the only attempt" } });
+  next().then(({ respond }) => respond());
+  await assert.rejects(created, /the only attempt/);
+});
+
 test("under a backlog, the oldest creates give way if they have less than two round trips left", async (t) => {
   let nowMs = performance.now();
   t.mock.method(performance, "now", () => nowMs);

@@ -47,6 +47,9 @@ _HUNG_ATTEMPTS = 2
 _MIN_ROUND = 3
 # After an overloaded node's `retry_after_ms`, a call is retried only if this much of its timeout is left.
 _MIN_RETRY_S = 0.25
+# Any other retry needs this much, or a tenth of a shorter call's timeout. With less, it would probably time out, and so
+# turn a definite failure into an unknown outcome.
+_SHORTEST_RETRY_S = 0.1
 # After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
 # timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
 _COOLDOWN_S = 1.0
@@ -286,17 +289,23 @@ class NodePool(ABC):
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
             is_outage = was_never_sent(best_error) or isinstance(error, NoQuorum)
-            if now_s + wait_s >= (outage_deadline_s if is_outage else deadline_s) or (wait_s and is_one_round):
-                tried = self.addresses if address is None else (address,)
-                if was_never_sent(best_error):
-                    raise unreachable_error(tried, best_error, self.target.credentials)
-                raise best_error
+            end_s = outage_deadline_s if is_outage else deadline_s
+            retry_by_s = end_s - min(_SHORTEST_RETRY_S, (end_s - began_s) / 10)
+            if now_s + wait_s >= retry_by_s or (wait_s and is_one_round):
+                break
             if wait_s and address is None and not self._has_warned and was_never_sent(best_error):
                 if now_s < began_s + _WARN_AFTER_S:
                     wait_s = min(wait_s, began_s + _WARN_AFTER_S - now_s)
                 else:
                     self._warn(deadline_s - now_s, best_error)
             await blocking.sleep(wait_s)
+            # A busy host may have overslept.
+            if blocking.now_s() >= retry_by_s:
+                break
+        if was_never_sent(best_error):
+            tried = self.addresses if address is None else (address,)
+            raise unreachable_error(tried, best_error, self.target.credentials)
+        raise best_error
 
     async def long_poll(
         self, method: Method[Request, Response], request: Request, wait_s: float, *, is_sticky: bool = False

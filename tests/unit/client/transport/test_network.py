@@ -17,12 +17,12 @@ from raftsched.client import (
     RaftschedError,
     Unavailable,
 )
-from raftsched.client.transport import channels, failover, sockets
+from raftsched.client.transport import blocking, channels, failover, sockets
 from raftsched.client.transport.network import CHANNEL_OPTIONS, MAX_MESSAGE_BYTES
 from raftsched.client.transport.target import Target
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.client.faulty_proxy import FaultyProxy
-from tests.unit.client.scripted_jobs import JobsNode, hang
+from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
 from tests.waiting import DEADLINE_S, eventually
 
 
@@ -38,6 +38,21 @@ def test_a_timeout_hides_an_earlier_error_only_if_it_puts_the_outcome_in_doubt()
     assert failover.more_informative(page, timeout, mutates=True) is page
     assert failover.more_informative(timeout, refusal, mutates=True) is timeout
     assert failover.more_informative(timeout, refusal) is refusal
+
+
+@pytest.mark.parametrize("left_s", [0.05, -1.0])
+async def test_no_retry_begins_without_the_time_for_it(monkeypatch: pytest.MonkeyPatch, left_s: float) -> None:
+    async def oversleep(_duration_s: float) -> None:
+        clock_s.append(DEADLINE_S - left_s)
+
+    clock_s = [0.0]
+    monkeypatch.setattr(blocking, "now_s", lambda: sum(clock_s))
+    monkeypatch.setattr(blocking, "sleep", oversleep)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
+    async with JobsNode() as node, Client([node.address], timeout_s=DEADLINE_S) as client:
+        node.script.extend([refusal(grpc.StatusCode.UNAVAILABLE, "NO_QUORUM"), hang])
+        with pytest.raises(NoQuorum):
+            await client.cancel(1)
 
 
 @pytest.mark.parametrize("variable", ["http_proxy", "https_proxy", "grpc_proxy"])
@@ -72,9 +87,11 @@ async def test_one_timeout_replaces_all_connections_that_a_firewall_dropped() ->
         FaultyProxy(node.address) as second,
         Client([first.address, second.address]) as client,
     ):
-        for proxy in (first, second):
-            await client.status(proxy.address)
-            proxy.forget()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
+            for proxy in (first, second):
+                await client.status(proxy.address)
+                proxy.forget()
         await client.status(first.address)
         await eventually(lambda: (first.open_connections, second.open_connections) == (1, 0))
 
@@ -138,11 +155,12 @@ async def test_a_refused_connection_is_logged_once_while_calls_keep_retrying(cap
     assert caplog.text.count("no node responds") == 1
 
 
-async def test_the_error_without_any_node_says_what_to_check() -> None:
+async def test_the_error_without_any_node_says_what_to_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{refusing.getsockname()[1]}"
-        async with Client([address], timeout_s=0.5) as client:
+        async with Client([address]) as client:
             with pytest.raises(Unavailable, match=f"no node responds at {address}: check the addresses"):
                 await client.status()
 
