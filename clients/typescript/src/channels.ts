@@ -65,7 +65,7 @@ const AVOID_AFTER_ERROR_MS = 1_000;
 const AVOID_AFTER_TIMEOUT_MS = 15_000;
 /** Matches the errors of calls that were never sent. grpc-js distinguishes them only by their text. */
 const NEVER_SENT =
-  /^No connection established|^Name resolution failed|^Channel closed|Waiting for (LB pick|name resolution)/;
+  /^No connection established|^Name resolution failed|^Channel closed|Waiting for (LB pick|name resolution)/i;
 
 interface Node {
   address: string;

@@ -6,7 +6,7 @@ import { EventEmitter, on, once } from "node:events";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
+import { experimental, Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { Client } from "raftsched";
 import { JobService } from "raftsched/v1/job";
 
@@ -117,6 +117,15 @@ test("no retry begins without the time for it", async (t) => {
   first.respond({ case: "error", value: { code: status.UNAVAILABLE, message: "the only attempt" } });
   next().then(({ respond }) => respond());
   await assert.rejects(created, /the only attempt/);
+});
+
+test("a write that times out during the name lookup is not in doubt", async (t) => {
+  const { client } = await scriptedNode(t);
+  t.after(() => client.close());
+  const resolver = experimental.createResolver({ scheme: "dns", path: "localhost:1" }, () => true, {});
+  t.mock.method(Object.getPrototypeOf(resolver), "updateResolution", () => {});
+  const paused = client.call(JobService.method.pauseJob, { id: 1n }, { timeoutMs: 20 });
+  await assert.rejects(paused, { reason: "DEADLINE_EXCEEDED" });
 });
 
 test("under a backlog, the oldest creates give way if they have less than two round trips left", async (t) => {
