@@ -196,7 +196,8 @@ def enforce(node: Node, budget_bytes: int, *, after_ms: int = MINUTE_MS, alarms:
     watch = AlarmWatch(node.machine, AlertSettings(), tuple)
     loop = EvictionLoop(node.machine, submitted, clock, RetentionSettings(max_size=SizeBudget(budget_bytes)), int)
     loop.lead()
-    for _ in range(120):
+    # A survey of thousands of executions takes about 30 polls, and an excess may need several.
+    for _ in range(120 + len(kept(node)) // 10):
         clock.now_s += 5
         loop.poll(clock.now_s)
         report = ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
