@@ -16,7 +16,7 @@ from bench.support.company import START_MS
 from raftsched.client import Client
 from raftsched.client.transport import stand_in
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.limits import DAY_MS, MINUTE_MS
+from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.model.retention import DEFAULT_AUDIT_RECORDS, INITIAL_BUDGET_PERCENT, RetentionSettings, SizeBudget
 from raftsched.state.memory import feed
 from raftsched.state.results import Rejected
@@ -28,10 +28,10 @@ from raftsched.testing.node import ADDRESS, LocalNode
 
 # The chart's volumes have 10 GiB.
 BUDGET_BYTES = SizeBudget(percent=INITIAL_BUDGET_PERCENT).bytes_on(10 << 30)
-STEP_MS = 10 * MINUTE_MS
+STEP_MS = HOUR_MS
 HANDLERS = 10
-# After each jump, the clock runs this long. A leader evicts nothing while workers may still be reconnecting.
-_SETTLE_S = 30
+# After each jump, the clock runs this long, so that the leader can survey the history and evict.
+_SETTLE_S = 100
 _TIMEOUT_S = 600.0
 
 

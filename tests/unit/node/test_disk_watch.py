@@ -6,7 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.node.disk_watch import MEASURE_EVERY_S, SILENT_AFTER_S, DiskWatch
+from raftsched.internal.v1 import command_pb2
+from raftsched.node.disk_gate import DiskGate
+from raftsched.node.disk_watch import MEASURE_EVERY_S, SILENT_AFTER_S, DiskWatch, Writes
+from raftsched.state.results import Done, Rejected, Result
 from raftsched.store.environment import Store
 
 MIB = 1 << 20
@@ -133,3 +136,30 @@ def test_deleted_rows_count_as_free_space_although_the_file_does_not_shrink(stor
     assert 45 * MIB < store.reusable_bytes() < 60 * MIB
     watch.poll((1,), MEASURE_EVERY_S)
     assert watch.refusal() is None
+
+
+@pytest.mark.parametrize(("critical", "is_suspended"), [({1}, False), ({2}, False), ({1, 2}, True), ({2, 3}, True)])
+def test_only_a_majority_of_critical_disks_suspends_work(store: Store, critical: set[int], is_suspended: bool) -> None:
+    watch = watch_of(store, FakeDisk(free=MIB if 1 in critical else LITTLE))
+    for node in (2, 3):
+        watch.reported(
+            node, MIB, 0.0, headroom_bytes=-MIB if node in critical else LITTLE, is_critical=node in critical
+        )
+    watch.poll((1, 2, 3), 0.0)
+    assert watch.is_suspended == is_suspended == (watch.admissible_bytes() < 0)
+
+
+def test_results_count_against_the_headroom_before_they_reach_the_disk(store: Store) -> None:
+    writes, results = Writes(), list[Result]()
+    disk = FakeDisk(free=RESERVE // 4 + 5 * MIB)
+    watch = DiskWatch(node_id=1, store=store, reserve=RESERVE, measure=disk.measure, now_s=0.0, writes=lambda: writes)
+    watch.poll((1,), 0.0)
+    gate, ack = DiskGate(watch), command_pb2.Command()
+    ack.ack.blocks.add(results=[bytes(2 * MIB)])
+    assert (finish := gate.admit(ack, results.append, members=1))
+    assert not gate.admit(ack, results.append, members=1)
+    writes = Writes(2 * MIB, last_index=1)
+    finish(Done())
+    assert not gate.admit(ack, results.append, members=1)
+    assert [one.error.reason for one in results if isinstance(one, Rejected)] == ["OVERLOADED", "DISKS_NEARLY_FULL"]
+    assert gate.admit(command_pb2.Command(delete_job=command_pb2.DeleteJob(job=1)), results.append, members=1)

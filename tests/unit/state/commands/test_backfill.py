@@ -14,6 +14,7 @@ from raftsched.model.errors import (
 )
 from raftsched.state.commands import backfill as backfill_states
 from raftsched.state.commands import deadlines
+from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.queries.backfills import times_that_ran
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged
@@ -285,3 +286,13 @@ def test_a_backfill_resumes_after_a_restart(node: Node) -> None:
 
 def _fields(command: command_pb2.CreateBackfill) -> dict[str, Any]:
     return {field.name: value for field, value in command.ListFields() if field.name != "job"}
+
+
+def test_a_backfill_waits_while_full_disks_defer_it(node: Node) -> None:
+    (job,) = node.create(ticks_ms=minutely(5), overlap=ALLOW)
+    node.do(create(node, job, earlier(3)))
+    assert node.machine.next_deadline_ms(0, Deferred(backfills=True)) is None
+    for _ in range(3):
+        node.do(command_pb2.Tick(limit=100, defers_backfills=True))
+    assert counts(node) == (RUNNING, 3, 0, 0)
+    assert run(node) == earlier(3)
