@@ -96,8 +96,13 @@ def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_
         routes.stall_responses()
         sleep_while("responses to workers are stalled", RESPONSES_STALLED_S)
         routes.drop_responses()
-        disk.fill()
-        until(lambda: not cluster.nodes[3].alive, "the node whose disk is full has stopped")
+
+        def has_stopped() -> bool:
+            # This also takes the space that the node frees in order to stay alive.
+            disk.fill()
+            return not cluster.nodes[3].alive
+
+        until(has_stopped, "the node whose disk is full has stopped")
         assert "the node stops" in cluster.nodes[3].tail(200)
         cluster.wait_serving([1, 2])
         wait_progress(ledger, BUCKET // 10)

@@ -129,7 +129,8 @@ class RaftschedBackend(BaseTaskBackend):
         spec = job_spec(result)
         # Building the message validates it, so that an invalid setting fails here and not after the commit.
         job_message(spec, app.namespace)
-        return result, Outgoing([spec], app._releasable_id() or job_name(result.id), app)
+        # The request id keeps its full time, because `get_result` finds a removed job by it.
+        return result, Outgoing([spec], job_name(result.id), app)
 
 
 def _result_of(job: Job) -> TaskResult[..., Any]:

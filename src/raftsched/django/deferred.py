@@ -66,16 +66,14 @@ class _Step:
     commits_left: int
 
 
-# The sends by the name of their first job, for as long as a Batch has them.
+# The sends by request id, for as long as a Batch has them.
 _sends: weakref.WeakValueDictionary[str, _Send] = weakref.WeakValueDictionary()
 
 
 def defer(outgoing: Deliverable, rows: Sequence[dict[str, Any]], transactions: Sequence[Transaction]) -> bool:
     """Makes the send wait for the transactions. Returns False if other threads have just ended all of them."""
     with _open_batches(transactions) as batches:
-        send = _Send(outgoing, rows, len(batches))
-        if isinstance(outgoing, Outgoing) and outgoing.specs and outgoing.specs[0].name:
-            _sends[outgoing.specs[0].name] = send
+        send = _sends[outgoing.request_id] = _Send(outgoing, rows, len(batches))
         for batch in batches:
             batch.add(send)
     return bool(batches)
@@ -105,9 +103,9 @@ def _open_batches(transactions: Sequence[Transaction]) -> Iterator[list["Batch"]
         yield [cast("Batch", transaction.pending) for transaction in still_open]
 
 
-def waiting_send(name: str) -> Outgoing | None:
-    """Returns the send of the job with this name, if it waits for a commit in this process."""
-    send = _sends.get(name)
+def waiting_send(request_id: str) -> Outgoing | None:
+    """Returns the send with this request id, if it waits for a commit in this process."""
+    send = _sends.get(request_id)
     return send.outgoing if send and send.state is _State.WAITING and isinstance(send.outgoing, Outgoing) else None
 
 

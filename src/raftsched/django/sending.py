@@ -82,14 +82,14 @@ def _are_blocks(transactions: Sequence[Transaction]) -> bool:
     return bool(transactions)
 
 
-def deferred_job(name: str) -> bytes | None:
-    """Returns the serialized job of `django.tasks` with this name, if it has not been sent to the cluster yet.
+def deferred_job(request_id: str) -> bytes | None:
+    """Returns the serialized job with this request id, if it has not been sent to the cluster yet.
 
-    Such a job waits for a commit in this process, or is in the outbox, with its name as the request id.
+    Such a job waits for a commit in this process, or is in the outbox.
     """
-    if outgoing := waiting_send(name):
+    if outgoing := waiting_send(request_id):
         return job_bytes(outgoing.specs[0], app.namespace)
-    if settings().outbox and (row := all_rows().filter(request_id=name).first()):
+    if settings().outbox and (row := all_rows().filter(request_id=request_id).first()):
         return bytes(row.job)
     return None
 

@@ -73,6 +73,9 @@ def alarm_problems(
             alerts.append(
                 add_text(Alert(kind=alert_pb2.AlertKind.Name(kind), node=about, message=sentence(alarm.message)))
             )
+        elif kind == alert_pb2.ALERT_KIND_NO_NEW_WORK:
+            # Only the current message says whether work is suspended.
+            next(alert for alert in recorded if alert.kind == kind).message = sentence(alarm.message)
     for alert in recorded:
         is_node_reported = alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes
         if not (is_node_reported or alert.queue in queues or alert.kind in kinds):
