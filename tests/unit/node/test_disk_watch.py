@@ -156,7 +156,8 @@ def test_results_count_against_the_headroom_before_they_reach_the_disk(store: St
     watch.poll((1,), 0.0)
     gate, ack = DiskGate(watch), command_pb2.Command()
     ack.ack.blocks.add(results=[bytes(2 * MIB)])
-    assert (finish := gate.admit(ack, results.append, members=1))
+    finish = gate.admit(ack, results.append, members=1)
+    assert finish
     assert not gate.admit(ack, results.append, members=1)
     writes = Writes(2 * MIB, last_index=1)
     finish(Done())

@@ -4,8 +4,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.state.results import Repeated
 from raftsched.state.rules.requests.generated_ids import GRACE_MS
-from tests.unit.state.rules.requests.test_request_ids import PAUSE, once
+from tests.unit.state.rules.requests.support import once
 from tests.unit.state.support.machines import MINUTE_MS, Node
+
+PAUSE = command_pb2.PauseJob(job=1)
 
 
 def call(node: Node, own: int, released: int = 0, suffix: str = "") -> object:

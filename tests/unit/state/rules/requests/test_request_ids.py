@@ -11,15 +11,10 @@ from raftsched.state.results import CancelNeedsWorker, JobChanged, Repeated
 from raftsched.store import rows
 from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import calendar_pb2, limit_pb2
-from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, Node, replayed, wrapped
+from tests.unit.state.rules.requests.support import once
+from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, Node, replayed
 
 QUEUE = limit_pb2.LIMIT_SCOPE_QUEUE
-
-
-def once(operation: Any, key: str = "k", about: str = "job/1", asks: bytes = b"a" * 16) -> command_pb2.Command:
-    command = wrapped(operation)
-    command.once.CopyFrom(command_pb2.Once(about=about, key=key, fingerprint=asks))
-    return command
 
 
 def calendar(*dates: str) -> command_pb2.PutCalendar:
