@@ -73,6 +73,11 @@ def is_critical(headroom: int, floor: int, *, was_critical: bool) -> bool:
     return headroom < (floor + floor // 2 if was_critical else floor)
 
 
+def tight_headroom_bytes(reserve: int) -> int:
+    """Returns the headroom below which a migration waits: after the warning, and before new work is refused."""
+    return reserve + reserve // 2
+
+
 def is_nearly_short(usable: int, total: int, reserve: int) -> bool:
     """Whether usable space is low enough for a warning, which comes well before the reserve is reached.
 

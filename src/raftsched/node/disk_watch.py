@@ -133,6 +133,8 @@ class DiskWatch:
         self._full_at_bytes = math.inf
         # Whether the headroom of a majority was ample at the last decision.
         self.is_ample = True
+        # Whether any live node's disk is so close to its reserve that a migration must not grow the state.
+        self.is_any_tight = False
         # Why work is refused: the low nodes as (id, usable bytes), and the silent nodes. None while work is accepted.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
         # Invariant: suspended work is also refused.
@@ -231,6 +233,9 @@ class DiskWatch:
         self._full_at_bytes = full_at[spare] if len(full_at) > spare else math.inf
         self.is_ample = COPIES * self.admissible_bytes() >= AMPLE_HEADROOM_BYTES
         short = [(node, disk.low_space_bytes) for node, disk in live.items() if disk.low_space_bytes is not None]
+        least_bytes = disk_capacity.tight_headroom_bytes(self.reading.reserve if self.reading else 0)
+        headrooms = [disk.headroom_bytes for disk in live.values() if disk.headroom_bytes is not None]
+        self.is_any_tight = bool(short) or any(headroom < least_bytes for headroom in headrooms)
         before = self._refused_for is not None, self.is_suspended
         self._refused_for = (short, sorted(disks.keys() - live)) if len(short) > spare else None
         self.is_suspended = sum(live[node].is_critical for node, _ in short) > spare

@@ -323,7 +323,8 @@ class Engine:
     def _deferred_timers(self, now_s: float) -> Deferred:
         if self.machine.level < levels.DEFERRED_TIMERS:
             return Deferred()
-        return Deferred(self.disk_watch.is_suspended, run_timeouts=now_s < self.disk_watch.suspended_until_s)
+        watch = self.disk_watch
+        return Deferred(watch.is_suspended, run_timeouts=now_s < watch.suspended_until_s, checksums=watch.is_any_tight)
 
     def _forecast_disk(self, now_s: float) -> None:
         if (disk := self.disk_watch.reading) is None or self.health != cluster_pb2.NODE_HEALTH_SERVING:

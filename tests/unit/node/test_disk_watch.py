@@ -149,6 +149,20 @@ def test_only_a_majority_of_critical_disks_suspends_work(store: Store, critical:
     assert watch.is_suspended == is_suspended == (watch.admissible_bytes() < 0)
 
 
+@pytest.mark.parametrize(
+    ("own", "peers", "is_tight"),
+    [(2 * RESERVE, ENOUGH, False), (RESERVE * 3 // 2, ENOUGH, True), (ENOUGH, RESERVE, True)],
+)
+def test_a_migration_waits_before_it_brings_any_disk_to_its_reserve(
+    store: Store, own: int, peers: int, is_tight: bool
+) -> None:
+    watch = watch_of(store, FakeDisk(free=own))
+    watch.reported(2, None, 0.0, headroom_bytes=peers)
+    watch.poll((1, 2, 3), 0.0)
+    assert watch.refusal() is None
+    assert watch.is_any_tight == is_tight
+
+
 def test_results_count_against_the_headroom_before_they_reach_the_disk(store: Store) -> None:
     writes, results = Writes(), list[Result]()
     disk = FakeDisk(free=RESERVE // 4 + 5 * MIB)

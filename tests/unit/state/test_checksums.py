@@ -12,6 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.state.commands import set_level
+from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.machine import Machine
 from raftsched.store.content import content_hash
 from raftsched.store.environment import TABLE_NAMES, Store
@@ -66,7 +67,8 @@ def test_the_migration_survives_a_crash_and_a_snapshot_at_every_slice(
     node.run(session, 10)
     node.do(command_pb2.SetLevel(level=levels.CHECKSUMS))
     position, slices = Writer(node.store).checksum_position(), 0
-    node.do(command_pb2.Tick(limit=1_000, defers_backfills=True))
+    node.do(command_pb2.Tick(limit=1_000, defers_checksums=True))
+    assert node.machine.next_deadline_ms(0, Deferred(checksums=True)) != node.now_ms
     assert Writer(node.store).checksum_position() == position
     while not Writer(node.store).has_all_checksums:
         assert node.machine.next_deadline_ms() == node.now_ms

@@ -665,16 +665,18 @@ class Fire(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[int]] = ..., limit: _Optional[int] = ..., ahead: _Optional[bytes] = ...) -> None: ...
 
 class Tick(_message.Message):
-    __slots__ = ("limit", "grace_ms", "defers_backfills", "defers_run_timeouts")
+    __slots__ = ("limit", "grace_ms", "defers_backfills", "defers_run_timeouts", "defers_checksums")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     DEFERS_BACKFILLS_FIELD_NUMBER: _ClassVar[int]
     DEFERS_RUN_TIMEOUTS_FIELD_NUMBER: _ClassVar[int]
+    DEFERS_CHECKSUMS_FIELD_NUMBER: _ClassVar[int]
     limit: int
     grace_ms: int
     defers_backfills: bool
     defers_run_timeouts: bool
-    def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ..., defers_backfills: bool = ..., defers_run_timeouts: bool = ...) -> None: ...
+    defers_checksums: bool
+    def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ..., defers_backfills: bool = ..., defers_run_timeouts: bool = ..., defers_checksums: bool = ...) -> None: ...
 
 class ExtendTicks(_message.Message):
     __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms", "definition")

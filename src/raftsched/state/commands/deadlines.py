@@ -40,6 +40,7 @@ class Deferred(NamedTuple):
 
     backfills: bool = False
     run_timeouts: bool = False
+    checksums: bool = False
 
 
 NONE_DEFERRED = Deferred()
@@ -68,7 +69,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferre
         context.rewind.phase
         or schedules.has_stampable(context)
         or set_level.is_migrating(context)
-        or (not deferred.backfills and set_level.lacks_checksums(context))
+        or (not deferred.checksums and set_level.lacks_checksums(context))
         or restamp.is_in_progress(context)
         or not context.graph.is_empty
         or families.has_work(context.writer)
@@ -117,7 +118,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
     set_level.migrate_some(context, command.limit, BACKGROUND_ROWS)
-    if not command.defers_backfills:
+    if not command.defers_checksums:
         set_level.add_checksums(context, command.limit)
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()

@@ -83,7 +83,7 @@ def lacks_checksums(context: ApplyContext) -> bool:
 
 
 def add_checksums(context: ApplyContext, limit: int) -> None:
-    """Unlike the other migrations, this one takes space. So it waits, like backfills, while the disks are full."""
+    """Unlike the other migrations, this one takes space. So the leader defers it while a disk is nearly full."""
     if lacks_checksums(context):
         checksums.advance(context.writer, min(limit, CHECKSUMMED_AT_ONCE))
 
