@@ -17,6 +17,9 @@ _EXEMPT_BYTES = {
     **dict.fromkeys(("create_jobs", "create_many", "spawn_children", "trigger_job", "ensure"), 4096),
     **dict.fromkeys(("change_keys", "amend_journal", "update_job", "put_calendar"), 4096),
 }
+# A step whose completion is refused runs again, although it has taken effect. So this operation may use half of the
+# floor. No further step begins meanwhile, because work is suspended by then.
+_ENDS_STEPS = "change_keys"
 
 
 class DiskGate:
@@ -28,12 +31,13 @@ class DiskGate:
 
     def admit(self, command: command_pb2.Command, on_result: OnResult, *, members: int) -> OnResult | None:
         """Returns the callback with which to propose the command, or rejects the command and returns None."""
-        exempt_bytes = _EXEMPT_BYTES.get(command.WhichOneof("op") or "")
+        exempt_bytes = _EXEMPT_BYTES.get(operation := command.WhichOneof("op") or "")
         if exempt_bytes is None or (size_bytes := command.ByteSize()) <= exempt_bytes:
             return on_result
         watch = self._watch
+        admissible = watch.admissible_bytes() + (watch.floor_bytes // 2 // COPIES if operation == _ENDS_STEPS else 0)
         # On a tiny disk, a large command may reach into the floor. It would otherwise wait without a suspension.
-        fits_alone = min(size_bytes, watch.floor_bytes // COPIES) <= (admissible := watch.admissible_bytes())
+        fits_alone = min(size_bytes, watch.floor_bytes // COPIES) <= admissible
         # Every other node may be admitting as much at this moment.
         if not fits_alone or (self._in_flight_bytes and (self._in_flight_bytes + size_bytes) * members > admissible):
             refusal = watch.refusal() if watch.is_suspended and not fits_alone else None

@@ -178,3 +178,14 @@ def test_results_count_against_the_headroom_before_they_reach_the_disk(store: St
     assert not gate.admit(ack, results.append, members=1)
     assert [one.error.reason for one in results if isinstance(one, Rejected)] == ["OVERLOADED", "DISKS_NEARLY_FULL"]
     assert gate.admit(command_pb2.Command(delete_job=command_pb2.DeleteJob(job=1)), results.append, members=1)
+
+
+@pytest.mark.parametrize(("steps", "is_admitted"), [(90, True), (110, False)])
+def test_steps_that_have_taken_effect_may_use_half_of_the_floor(store: Store, steps: int, is_admitted: bool) -> None:
+    watch = watch_of(store, FakeDisk(free=RESERVE // 4))
+    watch.poll((1,), 0.0)
+    assert watch.admissible_bytes() < 64 << 10
+    gate, command = DiskGate(watch), command_pb2.Command()
+    for _ in range(steps):
+        command.change_keys.completions.add(result=bytes(64 << 10))
+    assert bool(gate.admit(command, lambda _result: None, members=1)) == is_admitted
