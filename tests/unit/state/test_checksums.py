@@ -15,7 +15,8 @@ from raftsched.state.commands import set_level
 from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.machine import Machine
 from raftsched.store.content import content_hash
-from raftsched.store.environment import TABLE_NAMES, Store
+from raftsched.store.environment import TABLE_NAMES, Store, is_corruption
+from raftsched.store.files.page_writer import PAGE_BYTES
 from raftsched.store.image import open_image
 from raftsched.store.scan import Scan
 from raftsched.store.writer import Writer
@@ -49,6 +50,23 @@ def test_a_flipped_bit_changes_no_decision_and_enters_no_snapshot(tmp_path: Path
                         assert found == right, name
                 with pytest.raises(StoreCorrupt), open_image(store, passes=1) as image:
                     list(image.pieces())
+
+
+def test_a_payload_that_a_corrupt_page_header_hides_is_not_leased_as_empty(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    session = node.open_session()
+    node.create(3, payloads=[b"pay 1", b"pay 2", b"pay 3"])
+    node.fire()
+    node.machine.commit()
+    with closing(node.machine), (node.store.path / "data.mdb").open("r+b", buffering=0) as file:
+        # A page's header has the end of its list of rows at the offset 12, and each row takes two bytes there.
+        file.seek(offset := file.read().index(b"pay 3") // PAGE_BYTES * PAGE_BYTES + 12)
+        (end,) = file.read(1)
+        file.seek(offset)
+        file.write(bytes((end ^ 2,)))
+        with pytest.raises(StoreCorrupt, match="the payload of job 3 is missing") as raised:
+            node.lease(session)
+    assert is_corruption(raised.value)
 
 
 def hash_of(node: Node) -> tuple[bytes, int]:

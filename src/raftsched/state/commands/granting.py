@@ -1,8 +1,10 @@
 """Grants executions that leases have taken: stores their lease blocks, and collects what their workers need."""
 
 from collections.abc import Mapping, Sequence
+from operator import not_
 from typing import NamedTuple
 
+import lmdb
 import numpy as np
 
 from raftsched.model.transitions import ExecutionState
@@ -19,7 +21,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
-from raftsched.store.jobs import movable_payloads
+from raftsched.store.jobs import job_table, movable_payloads
 
 
 class Recipient(NamedTuple):
@@ -181,7 +183,18 @@ def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     with writer.prefetching("payloads", jobs):
         found = writer.get_each(tables.payloads, arrays.as_keys(jobs[order]))
     payloads = [found[at] or b"" for at in places.tolist()]
-    for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
+    has_own = taken.causes & rows.OWN_PAYLOAD != 0
+    if None in found:
+        is_absent = np.fromiter(map(not_, payloads), bool)
+        _verify_absence(context, jobs[is_absent & ~has_own & (taken.payload_bytes != 0)].tolist())
+    for at in has_own.nonzero()[0].tolist():
         key = movable_payloads.key_of(writer, keys.pack_id(taken.ids.item(at)))
         (payloads[at],) = writer.get_all(tables.execution_payloads, [key])
     return payloads
+
+
+def _verify_absence(context: ApplyContext, jobs: Sequence[int]) -> None:
+    """Checks that these jobs have no payload. A corrupt page header can hide rows, which no checksum reveals."""
+    for packed_job, job_row in job_table.get_many(context.writer, map(keys.pack_id, jobs)):
+        if job_row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
+            raise lmdb.CorruptedError(f"the payload of job {keys.unpack_id(packed_job)} is missing")
