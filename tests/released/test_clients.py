@@ -23,6 +23,7 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
+from raftsched.client.tasks.cancels import CancelByKey
 from raftsched.client.transport.channels import ChannelPool
 from raftsched.client.transport.target import Target
 from raftsched.model.levels import HIGHEST
@@ -247,6 +248,19 @@ async def test_release_0_4_0_refuses_puts_and_reads_of_keys_by_name(cluster: Mix
         calls = client.put_keys({"a": b""}), client.get_key("a"), client.get_key("b")
         errors = await asyncio.gather(*calls, return_exceptions=True)
     assert [one.field for one in errors if isinstance(one, NodeTooOld)] == ["completions[0].put", *2 * ["read_only"]]
+
+
+@one_node
+@pytest.mark.soak
+async def test_release_0_5_0_refuses_to_rehearse_a_cancel_and_keeps_the_job(cluster: MixedCluster) -> None:
+    cluster.start_all(RELEASES[4].python)
+    cluster.wait_level(5)
+    async with Client([cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
+        job = await client.create("expire", key="trial", delay=3_600)
+        cancel = CancelByKey(job_pb2.CancelJobsByKeyRequest(handler="expire", key="trial"))
+        with pytest.raises(NodeTooOld, match=r"^dry_run"):
+            await cancel.rehearse(client)
+        assert await cancel.deliver(client) == (job.id,)
 
 
 async def test_a_large_payload_is_refused_with_the_release_that_it_needs(client: Client) -> None:

@@ -47,6 +47,7 @@ from raftsched.client.errors import (
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
+from raftsched.client.tasks.cancels import deliver_deferred
 from raftsched.outbox import time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
@@ -302,7 +303,7 @@ class Relay:
             return _Round(0, None)
         if (error := blocked.get(key)) is None:
             try:
-                self._client._run(cancel_of(row).deliver(self._client._client))
+                self._client._run(deliver_deferred(cancel_of(row), self._client._client))
             except RaftschedError as refusal:
                 error = refusal
         return self._settle([row], {row: error} if error else {}, blocked)

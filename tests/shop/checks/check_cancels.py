@@ -57,6 +57,15 @@ class Cancels:
             other.cancel()
         assert self.runs() == [2]
 
+    def test_a_job_that_finishes_before_the_commit_is_only_logged(self):
+        sent = expire.sent(at_once.send(1).job_id)
+        with self.assertLogs("raftsched.client.tasks.cancels", "WARNING") as logs:
+            with transaction.atomic():
+                sent.cancel()
+                self.cluster.run_until_idle()
+            assert self.runs() == [1]
+        assert f"job {sent.job_id} has finished" in logs.output[0]
+
 
 class AtTheCommit(Cancels, TransactionTestCase):
     def test_a_direct_sender_ignores_the_transaction(self):

@@ -30,6 +30,7 @@ logger = logging.getLogger(__name__)
 _RUNS_AGAIN = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
 _AT_ONCE = "a cancel for %s takes effect at once, even if its transaction is rolled back: %s"
 _UNREHEARSED = "a cancel for %s waits for the commit, and cannot tell which jobs it will find: %s"
+_TOO_LATE = "a cancel for %s has waited for the commit, and its job %d has finished meanwhile"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,15 @@ class CancelById:
 
     async def _job(self, client: Client) -> Job:
         return await job_of_task(client, self.handler, self.job_id)
+
+
+async def deliver_deferred(cancel: CancelByKey | CancelById, client: Client) -> None:
+    """Delivers a cancel whose caller has gone on. A job may always finish first, so that is only logged."""
+    try:
+        await cancel.deliver(client)
+    except JobFinished:
+        assert isinstance(cancel, CancelById)
+        logger.warning(_TOO_LATE, cancel.handler, cancel.job_id)
 
 
 class OutgoingCancel:

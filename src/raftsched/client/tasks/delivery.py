@@ -3,13 +3,14 @@
 import copy
 import itertools
 from collections.abc import Sequence
+from functools import partial
 from typing import cast
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
-from raftsched.client.tasks.cancels import OutgoingCancel
+from raftsched.client.tasks.cancels import OutgoingCancel, deliver_deferred
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.client.transport import request_ids
@@ -34,7 +35,7 @@ def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, Ra
                 if isinstance(outgoing, OutgoingSignal):
                     outgoing.origin._send(outgoing.addressed().deliver)
                 elif isinstance(outgoing, OutgoingCancel):
-                    outgoing.origin._send(outgoing.cancel.deliver)
+                    outgoing.origin._send(partial(deliver_deferred, outgoing.cancel))
                 else:
                     outgoing.deliver()
             except RaftschedError as error:
