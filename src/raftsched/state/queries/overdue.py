@@ -19,7 +19,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import heads_with_prefix
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import dormancy, job_table
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
 
@@ -104,13 +104,18 @@ class OverdueSearch:
         oldest = min(found, default=None)
         return oldest and Since(max(oldest.time_ms, self._job.created_ms), oldest.execution)
 
+    @property
+    def _is_dormant(self) -> bool:
+        """Nobody has asked for such a pause, so it excuses no delay."""
+        return self._job.state == rows.JOB_PAUSED and dormancy.is_dormant(self._view, keys.unpack_id(self._packed_job))
+
     def _history(self) -> Iterator[tuple[int, rows.ExecutionRow]]:
         for found in job_history.newest_first(self._view, self._packed_job, self._job.last_execution, MAX_EXAMINED):
             (self._downstream or self).examined += 1
             yield found
 
     def _unfinished(self, kind: int, known: Since | None) -> Iterator[Since]:
-        if kind == alert_pb2.ALERT_KIND_NEVER_STARTED and self._job.state == rows.JOB_WAITING:
+        if kind == alert_pb2.ALERT_KIND_NEVER_STARTED and (self._job.state == rows.JOB_WAITING or self._is_dormant):
             yield Since(self._job.scheduled_for_ms + self._jitter_ms)
         for number, execution in self._candidates(known):
             if kind == alert_pb2.ALERT_KIND_RUNS_TOO_LONG:

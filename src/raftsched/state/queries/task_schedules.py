@@ -12,6 +12,7 @@ The decision depends only on the replicated state. api/apply/task_schedules.py c
 worker concerned, and with that worker's rights. So nothing changes while no worker runs.
 """
 
+import re
 from enum import Enum, auto
 from functools import cached_property
 from itertools import takewhile
@@ -36,8 +37,10 @@ GRACE_MS = 15_000
 # The application that owns the schedules of all workers without a chosen name. The others use "tasks.NAME".
 UNNAMED = "tasks"
 DORMANT_MAX_MS = 30 * DAY_MS
-# The beginnings of the handlers of a Celery application's schedules, and of its beat process (celery/beat/names.py).
-_BEAT_ENTRY, _BEAT_PROCESS = "beat:", "beat-lease:"
+# The handlers of a Celery application's schedules, and of its beat process (celery/beat/names.py). A name that was too
+# long or invalid is in lower case, may be cut, and ends with a digest.
+_BEAT_ENTRY = "beat:"
+_BEAT_PROCESS = re.compile(r"beat-lease:(?P<application>.*?)(?P<digest>-[0-9a-f]{8})?")
 
 
 class Change(Enum):
@@ -58,9 +61,11 @@ def running_schedules(view: View, namespace: str) -> set[str]:
 
 
 def is_registered(view: View, namespace: str, schedule: TaskSchedule) -> bool:
-    """Whether a worker or a deployment script has registered the schedule, and its job has not been ended by hand."""
+    """Whether a worker or a deployment script has registered the schedule, and its job is neither ended nor dormant."""
     declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, schedule.name))
     if declared is None or not f"{declared.owner}.".startswith(f"{namespace}/{UNNAMED}."):
+        return False
+    if dormancy.is_dormant(view, declared.id):
         return False
     job_row = job_table.get(view, keys.pack_id(declared.id))
     exists = job_row is not None and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
@@ -72,6 +77,13 @@ def _without_module(task: str) -> tuple[str, str]:
     """Returns a task's package and function: ("shop", "bill") for both "shop.tasks.bill" and "shop.bill"."""
     module, _, function = task.rpartition(".")
     return module.rpartition(".")[0] or module, function
+
+
+def _is_beat_of(entry: str, handler: str) -> bool:
+    """Whether the handler is that of the beat process of the entry's application."""
+    if (beat := _BEAT_PROCESS.fullmatch(handler)) is None:
+        return False
+    return entry.lower().startswith(f"{_BEAT_ENTRY}{beat['application'].lower()}{'' if beat['digest'] else ':'}")
 
 
 class Decision:
@@ -147,7 +159,7 @@ class Decision:
             return True
         if name.startswith(_BEAT_ENTRY):
             # A running `celery beat` takes over the entries that have no job.
-            return any(handler.startswith(_BEAT_PROCESS) for handler in self._undeclared[0])
+            return any(_is_beat_of(name, handler) for handler in self._undeclared[0])
         # The task is still there, in code that is newer than any with its schedule.
         return name in self._tasks and name not in self._of_newer_versions
 

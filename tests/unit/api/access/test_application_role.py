@@ -19,6 +19,7 @@ from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import grants, levels
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.state.results import SessionOpened
+from raftsched.store.jobs import dormancy
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ROLE_EDITOR, Grant
 from raftsched.v1.cluster_pb2 import HealthProblem
 from raftsched.v1.job_pb2 import CreateJobRequest
@@ -105,6 +106,16 @@ async def test_a_workers_report_lasts_until_that_definition_is_registered(teams:
     await registrar().run_round(application, open_session(teams))
     assert problems(teams) == []
     await refused(teams, registrar(), worker)
+    assert problems(teams) == []
+
+
+async def test_a_worker_that_may_not_wake_its_dormant_schedule_reports_it(teams: Teams) -> None:
+    worker, deployment = await teams.client(Role.WORKER), await teams.client(Role.EDITOR)
+    (registered,) = await registrar().register(deployment)
+    teams.api.core.apply(Command(pause_job={"job": registered.id, "note": dormancy.NOTE}))
+    await refused(teams, registrar(), worker)
+    assert len(problems(teams)) == 1
+    await registrar().register(deployment)
     assert problems(teams) == []
 
 

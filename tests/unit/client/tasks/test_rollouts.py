@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 
 from raftsched.api.apply import rollout
+from raftsched.celery.beat.names import Names
+from raftsched.celery.options import Options
 from raftsched.client import (
     AccessMode,
     BulkKind,
@@ -293,6 +295,22 @@ async def test_a_dormant_schedule_is_removed_once_it_is_known_to_be_unwanted(fle
     await fleet.wait(20)
     assert (await fleet.client.get(job.id)).state is JobState.CANCELLED
     assert [one async for one in fleet.client.skipped(job.id)]
+
+
+@pytest.mark.parametrize(
+    ("main", "beat", "state"),
+    [("shop", "sho", JobState.PAUSED), *((main, main, JobState.CANCELLED) for main in ("Shop", "My Shop", "s" * 300))],
+    ids=["another", "upper case", "invalid", "long"],
+)
+async def test_only_its_own_applications_beat_ends_a_dormant_entry(
+    fleet: Fleet, main: str, beat: str, state: JobState
+) -> None:
+    fleet.stop(await fleet.start({(name := Names(main, Options(())).schedule("daily report")): 1}))
+    job = await fleet.client.get(name)
+    await fleet.start({})
+    fleet.open_session({Names(beat, Options(())).lease_handler: None})
+    await fleet.wait(20)
+    assert (await fleet.client.get(job.id)).state is state
 
 
 async def test_a_changed_cron_runs_each_tick_once(fleet: Fleet) -> None:

@@ -14,6 +14,7 @@ from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.state.memory import feed
 from raftsched.store import keys
+from raftsched.store.jobs import dormancy
 from raftsched.store.records import alert_rows
 from raftsched.v1 import execution_pb2, job_pb2
 from raftsched.v1.alert_pb2 import (
@@ -283,3 +284,13 @@ def test_a_profile_may_be_swept_in_the_entry_of_its_last_lease(node: Node, sessi
     )
     assert len(node.table("profiles")) == 1
     assert alert_events(node) == [f"+{late}"]
+
+
+def test_a_dormant_schedule_has_never_started_until_it_is_paused_by_hand(node: Node) -> None:
+    (job,) = node.create(due_ms=node.now_ms + MINUTE_MS, every_ms=HOUR_MS)
+    node.do(put_rule(ALERT_KIND_NEVER_STARTED))
+    node.do(command_pb2.PauseJob(job=job, note=dormancy.NOTE))
+    assert evaluate_alerts(node, watch := JobWatch(node.machine)) == []
+    assert evaluate_alerts(node, watch, MINUTE_MS + THRESHOLD_MS) == [f"+{job}"]
+    node.do(command_pb2.PauseJob(job=job))
+    assert evaluate_alerts(node, watch) == [f"+{job}", f"-{job}"]

@@ -30,7 +30,9 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
     packed_job, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
-        if command.note or dormancy.is_dormant(context.writer, command.job):
+        if was_dormant := dormancy.is_dormant(context.writer, command.job):
+            context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, packed_job, job_row)
+        if command.note or was_dormant:
             _replace_note(context, packed_job, command.note)
         return JobChanged(command.job)
     if completed_pause.is_paused(context, packed_job):
