@@ -34,7 +34,7 @@ def advance(writer: Writer, limit: int) -> None:
     writer.set_checksum_position(position)
     for table, rows in taken.items():
         _reserve_pages(writer, table, rows)
-        writer.put_many(table, *zip(*rows, strict=True))
+        writer.put_each(table, *zip(*rows, strict=True))
 
 
 def _reserve_pages(writer: Writer, table: Table, rows: Sequence[Row]) -> None:
@@ -52,7 +52,7 @@ def _reserve_pages(writer: Writer, table: Table, rows: Sequence[Row]) -> None:
             size = overhead + (len(value) if len(value) <= most_inline else _PAGE_NUMBER_BYTES)
             size += size % 2
             if size > free_bytes:
-                writer.put(table, key, bytes(most_inline))
+                writer.put_noted(table, key, bytes(most_inline))
                 free_bytes = page_bytes
             free_bytes -= size
 
