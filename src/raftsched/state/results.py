@@ -46,6 +46,8 @@ class KeyConflict:
     """The idempotency key was already used by a different request, which created the jobs `job_ids`."""
 
     job_ids: Sequence[int]
+    # Whether that request is known to have had the same payloads. From level 6 on.
+    has_same_payloads: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -185,6 +185,7 @@ CALENDAR = struct.Struct(">Q")
 # A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different request.
 # idempotency, for a create: fingerprint 16 bytes, first job u64, number of jobs u32 (consecutive ids), created_ms u64
 #   If any job was merged by its job key, the ids u64 of all jobs follow, and then for each whether it was merged u8.
+#   Otherwise, from level 6 on, a checksum u32 of the payloads follows.
 # idempotency, for a trigger: fingerprint 16 bytes, execution u64 (0: none started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")

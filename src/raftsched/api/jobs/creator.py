@@ -18,7 +18,7 @@ from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.admission import BYTES_PER_COST, Admission
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command
 from raftsched.api.jobs.difference import job_difference
-from raftsched.api.jobs.equivalent_retries import describes_jobs
+from raftsched.api.jobs.equivalent_retries import describes_jobs, may_differ_from_removed
 from raftsched.api.jobs.lifecycle import single_job_field
 from raftsched.api.jobs.messages import fill_job, job_message
 from raftsched.api.jobs.names import resolve_upstreams
@@ -183,7 +183,9 @@ class Creator:
         Such a retry may differ in form, for example by giving `run_at` in place of `delay`. Raises IdempotencyConflict
         for different jobs.
         """
-        describes = partial(describes_jobs, jobs=jobs, job_ids=conflict.job_ids)
+        describes = partial(
+            describes_jobs, jobs=jobs, job_ids=conflict.job_ids, has_same_payloads=conflict.has_same_payloads
+        )
         if not await self._gate.read(describes, job_pb2.ReadOptions(), context):
             raise await self._conflict(jobs, conflict, batch=batch)
         return JobsCreated(conflict.job_ids, existed=True)
@@ -203,9 +205,9 @@ class Creator:
                 differs="jobs",
             )
         difference = (
-            await asyncio.to_thread(self._first_difference, jobs, conflict.job_ids)
+            await asyncio.to_thread(self._first_difference, jobs, conflict)
             if len(jobs) >= THREAD_FROM_JOBS
-            else self._first_difference(jobs, conflict.job_ids)
+            else self._first_difference(jobs, conflict)
         )
         if difference is None:
             # The requests differ in a value that is not stored, such as the start of an interval.
@@ -220,14 +222,15 @@ class Creator:
             differs=where,
         )
 
-    def _first_difference(
-        self, jobs: Sequence[job_pb2.Job], first_ids: Sequence[int]
-    ) -> tuple[int, Sequence[str]] | None:
+    def _first_difference(self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict) -> tuple[int, Sequence[str]] | None:
         """Returns the position of the first job that differs from its stored job, with the differing
         fields, or None.
         """
         with self._core.store.read() as view:
-            for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
+            # A client may accept the difference that is named, and would then overlook this one.
+            if may_differ_from_removed(view, jobs, conflict):
+                return None
+            for number, (job, job_id) in enumerate(zip(jobs, conflict.job_ids, strict=True)):
                 stored = get_whole_job(view, job_id)
                 # A job that has been removed cannot be compared.
                 names = job_difference(job_message(stored), job) if stored is not None else ()

@@ -3,6 +3,8 @@
 For example, the first request said "in 10 minutes", and the retry sends the `run_at` from the first response. The state
 machine compares requests by their hashes (*fingerprints*), so it reports a conflict for the request id. The services
 then use these functions to compare the retry with the jobs that were created, and treat a match as success.
+
+Of a removed success, only the handler and a checksum of the payload remain. Any one-off with both repeats it.
 """
 
 from collections.abc import Sequence
@@ -13,17 +15,26 @@ from raftsched.inputs import delays
 from raftsched.inputs.validate import timestamp_ms
 from raftsched.model import levels, limits
 from raftsched.state.queries.jobs import WholeJob, get_whole_job
+from raftsched.state.results import KeyConflict
 from raftsched.store import keys
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.store.meta import meta_keys
+from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2, workflow_pb2
 
 
-def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[int], *, workflow: int = 0) -> bool:
+def describes_jobs(
+    view: View,
+    jobs: Sequence[job_pb2.Job],
+    job_ids: Sequence[int],
+    *,
+    workflow: int = 0,
+    has_same_payloads: bool = False,
+) -> bool:
     """Whether the stored jobs `job_ids` match the requested jobs, which must be valid.
 
-    `workflow` is their workflow, or 0.
+    `workflow` is their workflow, or 0. For `has_same_payloads`, see KeyConflict.
     """
     if len(jobs) != len(job_ids):
         return False
@@ -33,9 +44,25 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
     slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_whole_job(view, job_id)
-        if record is None or record.workflow != workflow or not _describes(job, record, slack_ms):
+        if record is None:
+            if not (has_same_payloads and _is_call_of(job, tombstones.find(view, tombstones.JOB, job_id))):
+                return False
+        elif record.workflow != workflow or not _describes(job, record, slack_ms):
             return False
     return True
+
+
+def may_differ_from_removed(view: View, jobs: Sequence[job_pb2.Job], conflict: KeyConflict) -> bool:
+    """Whether the first request has a removed success that this request is not known to repeat."""
+    found = (tombstones.find(view, tombstones.JOB, job_id) for job_id in conflict.job_ids)
+    return any(
+        one and not (conflict.has_same_payloads and _is_call_of(job, one)) for job, one in zip(jobs, found, strict=True)
+    )
+
+
+def _is_call_of(job: job_pb2.Job, removed: tombstones.Tombstone | None) -> bool:
+    is_plain_one_off = not job.key and job.WhichOneof("schedule") not in ("cron", "interval")
+    return is_plain_one_off and removed is not None and removed.handler == job.handler
 
 
 def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], job_ids: Sequence[int]) -> bool:

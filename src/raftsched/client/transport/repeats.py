@@ -4,9 +4,9 @@ It is a repeat if each job calls the same task with equal arguments, and differs
 from the task. The client reads the first request's jobs and compares the arguments. It then sends the request again,
 with the stored values in place of those that may differ, and the node compares the rest.
 
-This works with nodes of every release, and every role that may create a job may also read it. A job that retention has
-removed cannot be compared, so its conflict stands. So does that of a request with a job key, whose job may have the
-arguments and settings of any other send.
+This works with nodes of every release, and every role that may create a job may also read it. The node itself compares
+a removed success, by its handler and payload. The conflict stands for any other missing job, and for a request with a
+job key, whose job may have the arguments and settings of any other send.
 """
 
 import copy
@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any
 
 from raftsched.client.errors import IdempotencyConflict, InvalidField, JobNotFound, PermissionDenied
+from raftsched.client.messages import removed
 from raftsched.client.messages.task_payloads import RepeatRules, has_equal_arguments
 from raftsched.v1 import job_pb2
 
@@ -92,7 +93,12 @@ async def _as_stored(
     jobs = _jobs(again)
     for group in groups:
         at, rules = next(iter(group.items()))
-        stored = await read(first_id + at)
+        try:
+            stored = await read(first_id + at)
+        except JobNotFound as error:
+            if not removed.has_succeeded(error):
+                raise
+            continue
         has_other_queue = "queue" in rules.own_settings and (jobs[at].queue or "default") != stored.queue
         if has_other_queue or not has_equal_arguments(jobs[at], rules, stored):
             return None

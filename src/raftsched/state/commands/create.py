@@ -60,13 +60,14 @@ def apply_create_jobs(
     of the jobs whose names the new jobs may take. `removed` has the final state, by job id, of upstreams that retention
     has already removed.
     """
-    known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
-    if known is not None:
-        return known.result_for(command.fingerprint)
+    if not command.key:
+        return write_create(context, check_create(context, command, replaced, removed))
+    checksum = idempotency_keys.checksum_of(context, command.packed.payloads or [job.payload for job in command.jobs])
+    if known := idempotency_keys.find(context, command.key_namespace, command.key):
+        return known.result_for(command.fingerprint, checksum)
     created = write_create(context, check_create(context, command, replaced, removed))
-    if command.key:
-        known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged)
-        idempotency_keys.remember(context, command.key_namespace, command.key, known)
+    known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged, checksum)
+    idempotency_keys.remember(context, command.key_namespace, command.key, known)
     return created
 
 

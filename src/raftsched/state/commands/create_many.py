@@ -114,7 +114,7 @@ class _Creation:
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
         for one in requests if known else ():
             if one.key in known:
-                self.results[one.position] = known[one.key].result_for(one.fingerprint)
+                self.results[one.position] = known[one.key].result_for(one.fingerprint, self._checksum(one))
         if not (new := [one for one in requests if one.key not in known]):
             return
         if isinstance(checked := self._check(new), CheckedJobs):
@@ -127,6 +127,9 @@ class _Creation:
             self.create([one for one in new if one.position not in alone])
             for one in alone.values():
                 self.create([one])
+
+    def _checksum(self, one: _Request) -> bytes:
+        return idempotency_keys.checksum_of(self._context, (one.job.payload,))
 
     def _check(self, requests: Sequence[_Request]) -> CheckedJobs | Rejected:
         try:
@@ -147,7 +150,7 @@ class _Creation:
         ]
         self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
         each = zip(requests, made, strict=True)
-        known = [Known(one.fingerprint, result.job_ids, result.merged) for one, result in each]
+        known = [Known(one.fingerprint, result.job_ids, result.merged, self._checksum(one)) for one, result in each]
         idempotency_keys.remember_each(
             context, [one.key for one in requests], known, [one.asked.id_tags for one in requests]
         )

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, JobNotFound, ResultRemoved, Role
+from raftsched.client import Client, IdempotencyConflict, JobNotFound, JobSpec, ResultRemoved, Role
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.limits import MINUTE_MS
 from raftsched.v1 import execution_pb2
@@ -81,6 +81,18 @@ async def test_no_other_missing_job_counts_as_a_success(teams: Teams) -> None:
     remove(teams)
     for job in (deleted, cancelled, failed, failed + 1):
         await check_unknown(client, job)
+
+
+async def test_only_a_one_off_with_its_payload_repeats_a_removed_success(teams: Teams) -> None:
+    client = await teams.client(Role.EDITOR)
+    job = (await client.create("h", payload="a", delay=9, request_id="row")).id
+    succeed(teams, b"")
+    remove(teams)
+    # The outbox's relay deducts another wait in each attempt.
+    assert (await client.create("h", payload="a", delay=3, request_id="row")).id == job
+    for other in (JobSpec("h", payload="b", delay=9), JobSpec("h", payload="a", every=9)):
+        with pytest.raises(IdempotencyConflict):
+            await client.create_spec(other, request_id="row")
 
 
 async def test_a_removed_result_does_not_look_empty(teams: Teams) -> None:

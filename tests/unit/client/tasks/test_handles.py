@@ -8,6 +8,7 @@ import pytest
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.client import (
     DependencyRule,
+    IdempotencyConflict,
     InvalidField,
     JobFinished,
     JobNotFound,
@@ -26,6 +27,10 @@ app = Worker(["127.0.0.1:1"])
 def count() -> int:
     current_context().progress(3, total=4)
     return len(current_context().upstreams)
+
+
+@app.task
+def count_mail(to: str) -> None: ...
 
 
 @app.task
@@ -115,3 +120,22 @@ def test_a_handle_knows_that_its_removed_job_has_succeeded(cluster: LocalCluster
         await_payment.sent(sent.job_id).state()
     waiter = Waiter(cluster.client, print)
     assert (waiter.job(sent.job_id).succeeded, waiter.executions([1]).succeeded) == (True, True)
+
+
+@pytest.mark.parametrize("delays_s", [[0], [0, 0], [0, 600], [600, 0, 600]], ids=str)
+def test_the_next_release_repeats_a_send_of_removed_jobs(cluster: LocalCluster, delays_s: list[int]) -> None:
+    def mail(to: str) -> None: ...
+
+    def send(name: str, run_timeout: int, to: str) -> list[int]:
+        release = Worker(["127.0.0.1:1"])
+        task = release.task(name=name, run_timeout=run_timeout, retention=Retention(max_age=timedelta(seconds=1)))(mail)
+        calls = [task.using(delay=delay_s).prepare("bo" if delay_s else to) for delay_s in delays_s]
+        return [sent.job_id for sent in release.send_many(calls, request_id="once")]
+
+    first = send(count_mail.name, 10, "ada")
+    cluster.advance(60)
+    assert len(cluster.jobs()) == delays_s.count(600)
+    assert send(count_mail.name, 20, "ada") == first
+    for other in ((count_mail.name, 20, "eve"), ("other", 10, "ada")):
+        with pytest.raises(IdempotencyConflict):
+            send(*other)

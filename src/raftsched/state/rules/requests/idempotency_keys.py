@@ -7,7 +7,8 @@ Other calls keep their keys in the same table through `put`, and retention expir
 an SDK has generated leave much earlier; see generated_ids.py.
 """
 
-from collections.abc import Sequence
+import zlib
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from raftsched.model import levels
@@ -19,6 +20,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 
 FINGERPRINT_BYTES = 16
+_CHECKSUM_BYTES = 4
 
 
 @dataclass(slots=True)
@@ -29,22 +31,36 @@ class Known:
     job_ids: Sequence[int]
     # See JobsCreated.merged. If it is empty, the ids are consecutive.
     merged: Sequence[bool] = ()
+    # From `checksum_of`, so that a repeat can be compared with removed jobs. It is not stored beside `merged`.
+    checksum: bytes = b""
 
-    def result_for(self, fingerprint: bytes, *, existed: bool = True) -> JobsCreated | KeyConflict:
+    def result_for(
+        self, fingerprint: bytes, checksum: bytes = b"", *, existed: bool = True
+    ) -> JobsCreated | KeyConflict:
         if fingerprint != self.fingerprint:
-            return KeyConflict(self.job_ids)
+            return KeyConflict(self.job_ids, has_same_payloads=b"" != checksum == self.checksum)
         return JobsCreated(self.job_ids, existed, self.merged)
 
     def pack(self, now_ms: int) -> bytes:
         head = rows.IDEMPOTENCY.pack(self.fingerprint, self.job_ids[0], len(self.job_ids), now_ms)
-        return head + id_columns.pack_ids(self.job_ids) + bytes(self.merged) if self.merged else head
+        return head + (id_columns.pack_ids(self.job_ids) + bytes(self.merged) if self.merged else self.checksum)
 
     @classmethod
     def unpack(cls, value: bytes) -> "Known":
         fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack_from(value)
-        if tail := value[rows.IDEMPOTENCY.size :]:
+        if len(tail := value[rows.IDEMPOTENCY.size :]) > _CHECKSUM_BYTES:
             return cls(fingerprint, [*id_columns.unpack_ids(tail[:-count])], [*map(bool, tail[-count:])])
-        return cls(fingerprint, range(first, first + count))
+        return cls(fingerprint, range(first, first + count), checksum=tail)
+
+
+def checksum_of(context: ApplyContext, payloads: Iterable[bytes]) -> bytes:
+    """Returns a checksum of a request's payloads, or b"" at a level that stores none."""
+    if context.level < levels.TOMBSTONES:
+        return b""
+    checksum = 0
+    for payload in payloads:
+        checksum = zlib.crc32(payload, checksum + len(payload) + 1)
+    return checksum.to_bytes(_CHECKSUM_BYTES)
 
 
 def find(context: ApplyContext, namespace: str, key: str) -> Known | None:
