@@ -114,8 +114,7 @@ class EvictionLoop:
     def _warning(self, view: View) -> str:
         """Returns what has to be announced. Once the budget has shortened a history, further removals are routine."""
         stages = [one for one in STAGES if not (self._reaches_own and one.spares_own_retention)]
-        until_ms = eviction_rows.evicted_until_ms(view, stages)
-        if until_ms and not 0 < self._settings.age_ms <= self._machine.now_ms - until_ms:
+        if eviction_rows.is_shortened(view, self._machine.now_ms, self._settings.age_ms, stages):
             return ""
         return _OWN_RETENTION if self._reaches_own else _NEAR_BUDGET
 

@@ -27,7 +27,7 @@ def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage
     budget = known.budget
     disks = {peer.node_id: peer.disk for peer in known.peers if peer.disk and not peer.is_silent}
     until_ms = eviction_rows.evicted_until_ms(view)
-    is_shortened = until_ms > 0 and not 0 < budget.max_age_ms <= now_ms - until_ms
+    is_shortened = eviction_rows.is_shortened(view, now_ms, budget.max_age_ms)
     limit = f"a size budget of {rough_size(budget.budget_bytes)}" if budget.budget_bytes else "no size budget"
     sentences, problems = [f"The state takes {rough_size(view.used_bytes)}, and has {limit}."], []
     if is_shortened:

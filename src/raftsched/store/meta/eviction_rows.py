@@ -13,6 +13,8 @@ from raftsched.store.writer import Writer
 _INITIAL_BUDGET, _BUDGET = b"initial_budget", struct.Struct(">QQ")
 # An EvictionRow for each stage; see `_key`. Absent before the stage's first Evict.
 _EVICTION, _ROW = b"eviction", struct.Struct(">QQQ")
+# The time u64 of the latest removal by a stage that does not spare own retentions. From level 6 on.
+_OWN_EVICTED = b"own_evicted"
 
 
 class EvictionRow(NamedTuple):
@@ -33,6 +35,20 @@ def _key(stage: Stage) -> bytes:
 
 def evicted_until_ms(reader: Reader, stages: Iterable[Stage] = STAGES) -> int:
     return max(progress(reader, stage).evicted_until_ms for stage in stages)
+
+
+def is_shortened(reader: Reader, now_ms: int, default_age_ms: int, stages: Iterable[Stage] = STAGES) -> bool:
+    """Whether these stages have shortened the history. Without further removals, that ends within the default age.
+
+    A job's own retention may be longer than that age, so its removals count from when they happened.
+    """
+    own_ms = int.from_bytes(reader.get(reader.tables.meta, _OWN_EVICTED) or b"")
+    latest_ms = max(own_ms, evicted_until_ms(reader, stages))
+    return latest_ms > 0 and not 0 < default_age_ms <= now_ms - latest_ms
+
+
+def put_own_evicted(writer: Writer, now_ms: int) -> None:
+    writer.put(writer.tables.meta, _OWN_EVICTED, now_ms.to_bytes(8))
 
 
 def progress(reader: Reader, stage: Stage) -> EvictionRow:

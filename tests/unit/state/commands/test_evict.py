@@ -244,6 +244,17 @@ def test_large_values_go_first_and_jobs_with_their_own_retention_last(node: Node
     assert kept(node) == node.table("execution_values") == []
 
 
+def test_the_alarm_closes_although_the_removed_successes_are_older_than_the_default_age(node: Node) -> None:
+    executions = finish(node, 20, payload_bytes=100_000, retention_age_ms=365 * DAY_MS)
+    assert not enforce(node, 2 * MIB - 500_000, after_ms=200 * DAY_MS).status.warning
+    assert not node.machine.alerts.alarms
+    left = kept(node)
+    assert len(left) < len(executions)
+    enforce(node, MIB, alarms=False)
+    assert len(kept(node)) < len(left)
+    assert enforce(node, MIB // 2, after_ms=31 * DAY_MS, alarms=False).status.warning
+
+
 def test_nothing_goes_before_the_alarm_is_open(node: Node) -> None:
     executions = finish(node, 20, payload_bytes=100_000)
     assert enforce(node, MIB, alarms=False).status.warning
