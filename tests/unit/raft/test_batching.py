@@ -91,6 +91,13 @@ def test_the_leader_ignores_copies_of_a_command_until_it_has_applied_it(leader: 
     assert appended(leader) == [b"lease"]
 
 
+def test_a_deposed_leader_passes_on_only_its_own_commands(leader: Solo) -> None:
+    leader.replica.propose(b"own", 1)
+    leader.receive(2, forward=peer_pb2.Forward(commands=[b"forwarded"], ops=[1]))
+    leader.append(source=3, term=leader.replica.term + 1, prev=0, prev_term=0, entries=[])
+    assert [[*one.forward.commands] for one in leader.transport.take(to=3, body="forward")] == [[b"own"]]
+
+
 def test_a_lone_job_is_created_and_leased_by_one_entry(leader: Solo) -> None:
     leader.replica.propose(b"create", 1, Urgency.URGENT)
     leader.replica.propose(b"lease", 1)

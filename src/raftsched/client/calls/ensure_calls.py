@@ -35,7 +35,12 @@ class EnsureCalls(ClientPart):
         require(spec, JobSpec, "spec")
         with within("job"):
             job = convert.job_message(spec, self.namespace)
-        request = build(apply_pb2.EnsureJobRequest, job=job, dry_run=dry_run, request_id=self._request_id(request_id))
+        request = build(
+            apply_pb2.EnsureJobRequest,
+            job=job,
+            dry_run=dry_run,
+            request_id=self._request_id(request_id, may_write_nothing=True),
+        )
         response = await self._mutate(lambda stubs: stubs.apply.EnsureJob, request)
         return _value(response.result, convert.job_value(response.job) if response.HasField("job") else None)
 
@@ -54,7 +59,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureWorkflowRequest,
             workflow=workflow,
             dry_run=dry_run,
-            request_id=self._request_id(request_id),
+            request_id=self._request_id(request_id, may_write_nothing=True),
         )
         response = await self._mutate(lambda stubs: stubs.apply.EnsureWorkflow, request, _JOB_S * len(workflow.nodes))
         return _value(response.result)
@@ -68,7 +73,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureCalendarRequest,
             calendar=message,
             dry_run=dry_run,
-            request_id=self._request_id(request_id),
+            request_id=self._request_id(request_id, may_write_nothing=True),
         )
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureCalendar, request)).result)
 
@@ -78,7 +83,10 @@ class EnsureCalls(ClientPart):
         with within("limit"):
             limit = _limit_message(spec)
         request = build(
-            apply_pb2.EnsureLimitRequest, limit=limit, dry_run=dry_run, request_id=self._request_id(request_id)
+            apply_pb2.EnsureLimitRequest,
+            limit=limit,
+            dry_run=dry_run,
+            request_id=self._request_id(request_id, may_write_nothing=True),
         )
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureLimit, request)).result)
 

@@ -1,0 +1,40 @@
+"""The ids that the SDK generates leave the cluster, whichever calls come between them."""
+
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from raftsched.client import JobSpec, Worker
+from raftsched.state.rules.requests.generated_ids import GRACE_MS
+from raftsched.testing import LocalCluster
+
+app = Worker(["127.0.0.1:1"])
+
+
+@app.task
+def ping() -> None: ...
+
+
+CALLS: dict[str, Callable[[], object]] = {
+    "send": ping.send,
+    "send with a key": ping.using(key="k", delay=9_000).send,
+    "send_many": lambda: app.send_many([ping.prepare(), ping.prepare()]),
+    "create": lambda: app.client.create("ping", delay=9_000),
+    "create_many": lambda: app.client.create_many([JobSpec("ping", delay=9_000)] * 2),
+    "put_keys": lambda: app.client.put_keys({"k": b"v"}),
+}
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_only_the_last_id_stays(name: str) -> None:
+    with LocalCluster(app) as cluster:
+        ensure = partial(app.client.ensure_job, JobSpec("ping", name="daily", every=86_400))
+        ensure()
+        for _ in range(5):
+            CALLS[name]()
+            ensure()
+        cluster.advance(GRACE_MS / 1000 + 60)
+        with cluster._node.core.store.read() as view:
+            # The other id is that of the first `ensure`.
+            assert view.entries(view.tables.idempotency) // 2 == 2
