@@ -4,8 +4,9 @@
     python -m bench.year --sends 200 [--days N] [--scale N]
 
 The exit code is 1 if the store's size, the memory or the CPU time per execution of any later month differs from that of
-the second month by more than `bound_percent`. With `--sends`, single sends run against the Helm chart's size budget,
-and the days are compared by the store's size, the history that fits, and the request ids.
+the second month by more than `bound_percent`. With `--sends`, single sends run against the Helm chart's size budget.
+The store must then fit at the end of every day. Once every age limit has been reached, the days are compared by the
+store's size, the history that fits, and the request ids.
 docs/benchmark-methods.md describes the method.
 """
 
@@ -117,24 +118,27 @@ def main() -> int:
     parser.add_argument("--months", type=int, default=12, help="months of 30 days, at least 3 (12)")
     parser.add_argument("--default-retention", action="store_true", help="do not limit the logs to 30 days")
     parser.add_argument("--sends", type=int, help="single sends a second, in place of the company's load")
-    parser.add_argument("--days", type=int, default=4, help="with --sends: days, at least 3 (4)")
+    parser.add_argument("--days", type=int, default=35, help="with --sends: days, at least 33 (35)")
     parser.add_argument("--scale", type=int, default=5_000, help="with --sends: divides the rate and all sizes (5000)")
     parser.add_argument("--data", type=Path, help="parent directory for the node's data (a temporary directory)")
     parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
-    if min(arguments.months, arguments.days) < 3:
-        parser.error("--months and --days must be at least 3, because later ones are compared with the second")
+    if min(arguments.months, arguments.days - single_sends.FILLING_DAYS) < 3:
+        parser.error("too few --months or --days: the state must fill first, and then later ones are compared")
     retention = RetentionSettings() if arguments.default_retention else KEEP_A_MONTH
     with tempfile.TemporaryDirectory(prefix="raftsched-year-", dir=arguments.data) as directory:
         if arguments.sends:
             days, scale = arguments.days, arguments.scale
-            periods = asyncio.run(single_sends.run(Path(directory), per_s=arguments.sends, days=days, scale=scale))
-            measured = {"scale": scale, "budget_bytes": single_sends.BUDGET_BYTES // scale, "days": periods}
+            every = asyncio.run(single_sends.run(Path(directory), per_s=arguments.sends, days=days, scale=scale))
+            periods, budget_bytes = every[single_sends.FILLING_DAYS :], single_sends.BUDGET_BYTES // scale
+            measured = {"scale": scale, "budget_bytes": budget_bytes, "days": every}
         else:
             periods = asyncio.run(run(Path(directory), arguments.months, retention))
             measured = {"months": periods}
     drifts = {figure: drift_percent(periods, figure) for figure in (JUDGED_OF_SENDS if arguments.sends else JUDGED)}
     within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}
+    if arguments.sends:
+        within_bound["budget_bytes"] = all(day["store_bytes"] <= budget_bytes for day in every)
     result = {
         "benchmark": "year",
         **describe_run(arguments.data),

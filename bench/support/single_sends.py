@@ -4,6 +4,7 @@ The rate and every limit on size are divided by the same number, and all times s
 when it would at full size, and takes the same share of the budget.
 """
 
+import asyncio
 import logging
 import random
 import sys
@@ -15,6 +16,7 @@ from unittest.mock import patch
 from bench.support.company import START_MS
 from raftsched.client import Client
 from raftsched.client.transport import stand_in
+from raftsched.dispatch import eviction_loop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.model.retention import DEFAULT_AUDIT_RECORDS, INITIAL_BUDGET_PERCENT, RetentionSettings, SizeBudget
@@ -22,6 +24,7 @@ from raftsched.state.memory import feed
 from raftsched.state.results import Rejected
 from raftsched.store import id_columns
 from raftsched.store.environment import TABLE_NAMES
+from raftsched.store.records import tombstones
 from raftsched.store.sizes import table_bytes
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
@@ -29,20 +32,26 @@ from raftsched.testing.node import ADDRESS, LocalNode
 # The chart's volumes have 10 GiB.
 BUDGET_BYTES = SizeBudget(percent=INITIAL_BUDGET_PERCENT).bytes_on(10 << 30)
 STEP_MS = HOUR_MS
-HANDLERS = 10
-# After each jump, the clock runs this long, so that the leader can survey the history and evict.
+HANDLERS, SENDERS = 10, 24
+# Tombstones are the last part of the state to reach their age limit.
+FILLING_DAYS = tombstones.KEPT_MS // DAY_MS
+# After each step's sends, the clock runs for up to this long, so that the leader can warn, survey and evict.
 _SETTLE_S = 100
 _TIMEOUT_S = 600.0
 
 
 async def run(directory: Path, *, per_s: int, days: int, scale: int) -> list[dict[str, Any]]:
     """Returns the measurements at the end of each day."""
-    retention = RetentionSettings(
-        max_size=SizeBudget(BUDGET_BYTES // scale), audit_records=DEFAULT_AUDIT_RECORDS // scale
-    )
+    budget_bytes = BUDGET_BYTES // scale
+    retention = RetentionSettings(max_size=SizeBudget(budget_bytes), audit_records=DEFAULT_AUDIT_RECORDS // scale)
     rng, measured, sent = random.Random(0), [], 0
     async with AsyncExitStack() as stack:
-        stack.enter_context(patch.object(feed, "KEEP_BYTES", feed.KEEP_BYTES // scale))
+        for module, name in (
+            (feed, "KEEP_BYTES"),
+            (eviction_loop, "LEAST_TOMBSTONE_BYTES"),
+            (eviction_loop, "TOMBSTONE_PAGES"),
+        ):
+            stack.enter_context(patch.object(module, name, max(1, getattr(module, name) // scale)))
         node = LocalNode(directory, START_MS, retention)
         stack.callback(node.core.close)
         node.core.skips_deferred_work = True
@@ -53,16 +62,21 @@ async def run(directory: Path, *, per_s: int, days: int, scale: int) -> list[dic
         client = await stack.enter_async_context(Client([ADDRESS], timeout_s=_TIMEOUT_S))
         for elapsed_ms in range(STEP_MS, days * DAY_MS + 1, STEP_MS):
             node.move_to(START_MS + elapsed_ms)
-            while sent < per_s * elapsed_ms // 1000 // scale:
-                await client.create(f"task.{rng.randrange(HANDLERS)}", payload=rng.randbytes(rng.randint(50, 350)))
-                sent += 1
+            while count := min(SENDERS, per_s * elapsed_ms // 1000 // scale - sent):
+                await asyncio.gather(*[_send(client, rng) for _ in range(count)])
+                sent += count
             await _run_ready(node)
             for _ in range(_SETTLE_S // 2):
-                node.move_to(node.now_ms + 2_000)
+                if node.core.machine.view().used_bytes > budget_bytes:
+                    node.move_to(node.now_ms + 2_000)
             if elapsed_ms % DAY_MS == 0:
                 measured.append({"day": elapsed_ms // DAY_MS, "sends": sent, **_sizes(node, per_s / scale)})
                 print({name: one for name, one in measured[-1].items() if name != "table_bytes"}, file=sys.stderr)
     return measured
+
+
+async def _send(client: Client, rng: random.Random) -> None:
+    await client.create(f"task.{rng.randrange(HANDLERS)}", payload=rng.randbytes(rng.randint(50, 350)))
 
 
 async def _run_ready(node: LocalNode) -> None:
