@@ -13,7 +13,6 @@ from raftsched.client.errors import (
     CannotCallHere,
     ExecutionFinished,
     JobFinished,
-    JobNotFound,
     JobRunning,
     NodeTooOld,
     Unavailable,
@@ -64,10 +63,6 @@ class CancelById:
         if (job := await self._job(client)).state is not JobState.CANCELLED:
             try:
                 await client.cancel(self.job_id)
-            except JobNotFound:
-                if job.state is JobState.SUCCEEDED:
-                    raise JobFinished(metadata={"job_id": str(job.id)}) from None
-                raise
             except JobRunning:
                 job = await self._job(client)
                 if job.state in _RUNS_AGAIN or job.last_execution_id is None:

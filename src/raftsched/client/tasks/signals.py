@@ -5,7 +5,7 @@ from typing import Protocol, runtime_checkable
 
 from raftsched.client.async_client import Client
 from raftsched.client.errors import JobNotFound
-from raftsched.client.messages import convert
+from raftsched.client.messages import convert, removed
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing
@@ -24,7 +24,12 @@ class Signal:
         """Returns and raises like `Client.signal`."""
         lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
         lookup.MergeFrom(self.lookup)
-        job = (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
+        try:
+            job = (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
+        except JobNotFound as error:
+            if not (removed.has_succeeded(error) and removed.is_of_handler(error, self.handler)):
+                raise
+            job = job_pb2.Job(id=int(error.metadata["job_id"]), handler=self.handler)
         if job.handler != self.handler:
             raise JobNotFound(f"The task {self.handler} has no job {job.id}.", metadata={"job_id": str(job.id)})
         request = child_pb2.SignalJobRequest(id=job.id)

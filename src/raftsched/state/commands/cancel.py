@@ -15,6 +15,7 @@ from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.stopping import cancellation
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
+from raftsched.store.records import tombstones
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -29,7 +30,8 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     packed_job = keys.pack_id(command.job)
     job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
-        raise JobNotFound(job=str(command.job))
+        has_succeeded = tombstones.find(context.writer, tombstones.JOB, command.job)
+        raise (JobFinished if has_succeeded else JobNotFound)(job=str(command.job))
     named = {packed_job: job_row} | (
         retirement.retiring_predecessors(context, packed_job, job_row) if command.by_name else {}
     )

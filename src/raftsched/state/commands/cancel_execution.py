@@ -14,6 +14,7 @@ from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
+from raftsched.store.records import tombstones
 from raftsched.v1 import worker_pb2
 
 _STATUS = rows.EXECUTION_STATUS
@@ -37,7 +38,8 @@ def apply_cancel_execution(
     execution_key = keys.pack_id(command.execution)
     execution_row = context.executions.get(execution_key)
     if execution_row is None:
-        raise ExecutionNotFound(execution=str(command.execution))
+        has_succeeded = tombstones.find(context.writer, tombstones.EXECUTION, command.execution)
+        raise (ExecutionFinished if has_succeeded else ExecutionNotFound)(execution=str(command.execution))
     status = execution_row[_STATUS]
     if status == ExecutionState.CANCELLED:
         return ExecutionCancelled(command.execution)

@@ -5,7 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, IdempotencyConflict, JobNotFound, JobSpec, ResultRemoved, Role
+from raftsched.client import (
+    Client,
+    ExecutionFinished,
+    IdempotencyConflict,
+    JobFinished,
+    JobNotFound,
+    JobSpec,
+    JobStateForbids,
+    ResultRemoved,
+    Role,
+)
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.limits import MINUTE_MS
 from raftsched.v1 import execution_pb2
@@ -36,7 +46,7 @@ def remove(teams: Teams, command: Command | None = None) -> None:
 
 
 async def check_unknown(client: Client, job: int) -> None:
-    for call in (client.wait_result, client.explain, lambda job: client.create("h", depends_on=[job])):
+    for call in (client.wait_result, client.explain, client.cancel, lambda job: client.create("h", depends_on=[job])):
         with pytest.raises(JobNotFound, match="no such job") as raised:
             await call(job)
         assert "state" not in raised.value.metadata
@@ -81,6 +91,23 @@ async def test_no_other_missing_job_counts_as_a_success(teams: Teams) -> None:
     remove(teams)
     for job in (deleted, cancelled, failed, failed + 1):
         await check_unknown(client, job)
+
+
+async def test_a_late_change_of_a_success_fails_alike_after_its_removal(teams: Teams) -> None:
+    client = await teams.client(Role.EDITOR)
+    job = (await client.create("h", delay=1)).id
+    succeed(teams, b"")
+    execution = (await client.get(job)).last_execution_id or 0
+    for _ in range(2):
+        with pytest.raises(JobFinished):
+            await client.cancel(job)
+        with pytest.raises(ExecutionFinished):
+            await client.cancel_execution(execution)
+        with pytest.raises(JobStateForbids):
+            await client.signal(job, "paid")
+        with pytest.raises(JobStateForbids):
+            await client.signal_execution(execution, "paid")
+        remove(teams)
 
 
 async def test_only_a_one_off_with_its_payload_repeats_a_removed_success(teams: Teams) -> None:

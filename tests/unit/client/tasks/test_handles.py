@@ -13,6 +13,7 @@ from raftsched.client import (
     JobFinished,
     JobNotFound,
     JobSpec,
+    JobStateForbids,
     ResultRemoved,
     Retention,
     Worker,
@@ -116,6 +117,8 @@ def test_a_handle_knows_that_its_removed_job_has_succeeded(cluster: LocalCluster
         sent.result()
     with pytest.raises(JobFinished):
         sent.cancel()
+    with pytest.raises(JobStateForbids):
+        sent.signal("paid")
     with pytest.raises(JobNotFound, match="has no job"):
         await_payment.sent(sent.job_id).state()
     waiter = Waiter(cluster.client, print)

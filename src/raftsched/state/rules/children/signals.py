@@ -25,6 +25,7 @@ from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.signal_rows import Receiver
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
+from raftsched.store.records import tombstones
 
 _ENCODING_MAX = 0xFF
 _SET_ONCE = "A signal is set once, so give each round its own name, such as 'review-2'."
@@ -41,9 +42,11 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     value = _stored_value(command)
     execution, execution_row = latest_replay(context.executions, command.execution) if command.execution else (0, None)
     if execution and execution_row is None:
+        _refuse_if_removed(context, tombstones.EXECUTION, execution)
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
     job = keys.unpack_id(execution_row[rows.EXECUTION_JOB]) if execution_row else command.job
     if (job_row := job_table.get(writer, keys.pack_id(job))) is None:
+        _refuse_if_removed(context, tombstones.JOB, job)
         raise JobNotFound(job=str(job))
     recurs = is_recurring(writer, keys.pack_id(job), job_row)
     if recurs and execution_row is None:
@@ -81,6 +84,12 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
+
+
+def _refuse_if_removed(context: ApplyContext, kind: bytes, number: int) -> None:
+    """The signals of a removed success are gone, so a repeat cannot be told from a signal that comes too late."""
+    if tombstones.find(context.writer, kind, number):
+        raise JobStateForbids("The job has succeeded, so it takes no more signals.")
 
 
 def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, bytes | None]:
