@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from raftsched.client import SyncClient
 from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
@@ -136,6 +137,8 @@ def test_corruption_in_a_running_node_is_found_while_the_others_keep_serving(clu
     assert f"raftsched repair --data {cluster.data_dir(victim)}" in cluster.nodes[victim].tail()
     assert "stopped serving" in command("cluster", "verify", nodes=cluster.addresses.values(), exit_code=1).output
     assert "DIVERGED" in command("cluster", "status", nodes=cluster.addresses.values(), exit_code=None).output
+    with SyncClient([*cluster.addresses.values()]) as client:
+        until(lambda: any(f"Node {victim} at" in one.message and "corrupt" in one.message for one in client.alerts()))
     cluster.nodes[victim].kill()
     assert not start_or_stop(cluster, victim), "a corrupt node must not start, since it could replicate its data"
 
