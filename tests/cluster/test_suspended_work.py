@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, Context, ExplainReason, JobSpec, RetryPolicy, Worker
+from raftsched.client import Client, Context, ExplainReason, JobFailed, JobSpec, RetryPolicy, Worker
 from raftsched.store.files.disk_space import allocate
 from tests.cluster.disks import FILLER, Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
@@ -62,6 +62,7 @@ async def working(cluster: Cluster, runs: Counter[str], concurrency: int = 100) 
 
     @worker.handler("sends")
     async def sends(context: Context) -> None:
+        runs[f"job {context.job_id}"] += 1
         await client.create("unserved", payload=bytes(1 << 20), request_id=f"of {context.job_id}")
 
     async with Client(addresses) as client:
@@ -111,17 +112,14 @@ async def test_work_that_would_fill_the_disks_waits_and_then_runs_once(
 
 
 @pytest.mark.soak
-async def test_a_handler_whose_send_is_refused_loses_no_attempt(tmp_path: Path) -> None:
-    with small_cluster(tmp_path, 1, filled=1) as (cluster, (disk,)):
-        async with working(cluster, Counter(), concurrency=4) as client:
+async def test_a_handler_whose_send_is_refused_keeps_to_its_attempts(tmp_path: Path) -> None:
+    runs = Counter[str]()
+    with small_cluster(tmp_path, 1, filled=1) as (cluster, _):
+        async with working(cluster, runs, concurrency=1) as client:
             jobs = await client.create_many([JobSpec("sends", retry=ONE_ATTEMPT)] * JOBS)
-
-            async def is_any_snoozed() -> bool:
-                return ExplainReason.SNOOZED in [(await client.explain(job)).reason for job in jobs]
-
-            await eventually(is_any_snoozed, every_s=1)
-            disk.free_space()
-            await wait_for_successes(client, jobs)
+            with pytest.raises(JobFailed, match="Registered jobs continue to run"):
+                await wait_for_successes(client, jobs)
+    assert set(runs.values()) == {1}
 
 
 @pytest.mark.soak

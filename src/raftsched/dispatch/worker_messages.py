@@ -209,11 +209,9 @@ def fail_commands(fail: worker_pb2.Fail) -> list[tuple[command_pb2.Command, int]
     return in_parts(*fail_command(fail))
 
 
-def refused_for_disks(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:
-    """Returns the failures that would be retried, and whose handlers had a call refused because of full disks."""
-    if disk_refusal.OPENING.encode() not in fail.SerializeToString():
-        return []
-    return [one for one in fail.failures if disk_refusal.OPENING in one.error and not (one.permanent or one.snooze)]
+def caused_by_suspension(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:
+    """Returns the retryable failures whose handlers had a call refused while full disks suspended work."""
+    return [one for one in fail.failures if disk_refusal.SUSPENSION in one.error and not (one.permanent or one.snooze)]
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:

@@ -21,8 +21,8 @@ from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
+    caused_by_suspension,
     lease_message,
-    refused_for_disks,
     release_command,
     renew_command,
 )
@@ -78,7 +78,8 @@ RESPONSE_SLACK_S = 0.5
 _QUIET_S = 0.1
 # A worker resends a report almost at once when it is asked to. While the disks are full, it is asked only this late.
 FULL_DISKS_RETRY_S = 2.0
-# An attempt that has failed because full disks refused one of its calls becomes a snooze of this length.
+# An attempt that has failed because of a suspension becomes a snooze of this length. Nothing is leased meanwhile, so
+# the handler runs again only once. A mere refusal of new work spares no attempt: its handler would repeat without end.
 FULL_DISKS_SNOOZE_MS = 30_000
 
 P = ParamSpec("P")
@@ -114,7 +115,7 @@ class StreamCore(Protocol):
     @property
     def machine(self) -> Machine: ...
 
-    def has_refused_work_lately(self) -> bool: ...
+    def was_suspended_lately(self) -> bool: ...
 
     def submit_on_core(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
@@ -457,8 +458,8 @@ class WorkerStream:
                 self._log_executions("acknowledged", completed.token, completed.execution_ids)
 
     def _fail(self, fail: worker_pb2.Fail) -> None:
-        if (refused := refused_for_disks(fail)) and self._core.has_refused_work_lately():
-            for failure in refused:
+        if self._core.was_suspended_lately():
+            for failure in caused_by_suspension(fail):
                 failure.snooze, failure.retry_after_ms = True, FULL_DISKS_SNOOZE_MS
         notes = self._reports.note_commands(fail.notes, "fail.notes")
         watched = fail.failures if fail.wants_dead_letters else ()

@@ -314,8 +314,8 @@ class Core:
         """Returns the error with which new work is refused because disks are full, or None."""
         return self._engine.disk_watch.refusal()
 
-    def has_refused_work_lately(self) -> bool:
-        return self._engine.clock.monotonic() < self._engine.disk_watch.refused_until_s
+    def was_suspended_lately(self) -> bool:
+        return self._engine.clock.monotonic() < self._engine.disk_watch.suspended_until_s
 
     @property
     def is_leader(self) -> bool:

@@ -139,8 +139,8 @@ class DiskWatch:
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
         # Invariant: suspended work is also refused.
         self.is_suspended = False
-        # The monotonic times at which the aftermaths of the last refusal and the last suspension end.
-        self.refused_until_s = self.suspended_until_s = -math.inf
+        # The monotonic time at which the aftermath of the last suspension ends.
+        self.suspended_until_s = -math.inf
 
     def reported(
         self,
@@ -239,8 +239,6 @@ class DiskWatch:
         before = self._refused_for is not None, self.is_suspended
         self._refused_for = (short, sorted(disks.keys() - live)) if len(short) > spare else None
         self.is_suspended = sum(live[node].is_critical for node, _ in short) > spare
-        if self._refused_for is not None:
-            self.refused_until_s = now_s + AFTERMATH_S
         if self.is_suspended:
             self.suspended_until_s = now_s + AFTERMATH_S
         if before != (self._refused_for is not None, self.is_suspended):

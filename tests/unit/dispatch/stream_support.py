@@ -31,8 +31,12 @@ class LoopOnlyCore:
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1
+        self.was_suspended = False
         # The argument `is_heartbeat` of each call of `post_for_round`.
         self.posts: list[bool] = []
+
+    def was_suspended_lately(self) -> bool:
+        return self.was_suspended
 
     def plan(self) -> None:
         for proposal in self.rounds.planner.plan():

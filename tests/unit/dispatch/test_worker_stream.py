@@ -6,6 +6,7 @@ import pytest
 
 from raftsched.dispatch import worker_stream
 from raftsched.dispatch.worker_messages import FAILED_AT_ONCE, MAX_ITEMS
+from raftsched.model.disk_refusal import make_refusal
 from raftsched.model.errors import (
     InvalidField,
     OutcomeUnknown,
@@ -151,6 +152,19 @@ async def test_very_many_failures_are_to_be_sent_again_when_one_part_of_them_is_
     assert setup.resolve(Rejected(OutcomeUnknown())) == []
     confirm = worker_pb2.Confirm(sequence=4, retry=True)
     assert setup.resolve(Acknowledged([])) == [ServerMessage(confirm=confirm)]
+
+
+@pytest.mark.parametrize("was_suspended", [False, True])
+async def test_only_a_failure_by_a_suspension_becomes_a_snooze(setup: Setup, was_suspended: bool) -> None:
+    setup.core.was_suspended = was_suspended
+    suspension, refusal = (str(make_refusal([(1, 0)], [], is_suspended=one)) for one in (True, False))
+    fail = worker_pb2.Fail(sequence=4)
+    fail.failures.add(token=1, execution_id=1, error=suspension)
+    fail.failures.add(token=1, execution_id=2, error=suspension, permanent=True)
+    fail.failures.add(token=1, execution_id=3, error=refusal)
+    await setup.stream.handle(WorkerMessage(fail=fail))
+    (command,) = setup.core.submitted.commands
+    assert [failure.snooze for failure in command.fail.failures] == [was_suspended, False, False]
 
 
 async def test_a_message_that_the_state_machine_refuses_ends_the_stream_with_its_error(setup: Setup) -> None:

@@ -44,7 +44,7 @@ MAY_REMAIN = {
     ),
     "single rows of background work": (
         "meta:compacted meta:compaction_pass meta:repacked meta:max_executions meta:reclaimed_until meta:retention "
-        "meta:eviction"
+        "meta:eviction meta:own_evicted"
     ),
     "40 bytes for each restore": "meta:id_gaps",
     "a log with a size limit": "bulk_actions",
