@@ -138,7 +138,7 @@ async def test_merged_sends_and_cancels_are_audited_once(api: Api, sdk: Client) 
     async with serving_http(api) as http:
         everything, of_job = [(await http.ok(f"GET /api/audit{query}"))["items"] for query in ("", "?job_id=1")]
     changes = [{one["field"]: one["after"] for one in record["changes"]} for record in everything]
-    assert changes == [{"handler": "h", "key": "k"}, {"merged_into": "1"}, {"merged_into": "1"}, {}]
+    assert changes == [{"handler": "h", "key": "(hidden)"}, {"merged_into": "1"}, {"merged_into": "1"}, {}]
     assert of_job == [everything[0], everything[-1]]
 
 
