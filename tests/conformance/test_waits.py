@@ -63,17 +63,19 @@ async def test_a_wait_continues_while_an_upstream_is_replayed(sdk: list[str], no
 
 
 @rule("C8")
-async def test_a_wait_knows_a_removed_success_without_a_value(sdk: list[str], node: str) -> None:
+async def test_a_wait_knows_a_removed_success(sdk: list[str], node: str) -> None:
     worker = Worker([node], queues=["removed"])
-    worker.handler("quiet")(lambda _context, _payload: None)
+    worker.handler("echo")(lambda _context, payload: payload or None)
 
     async with Client([node], timeout_s=DEADLINE_S) as client, asyncio.TaskGroup() as tasks:
         tasks.create_task(worker.serve())
-        job = await client.create("quiet", queue="removed", retention=Retention(max_age=timedelta(seconds=1)))
+        brief = Retention(max_age=timedelta(seconds=1))
+        jobs = [await client.create("echo", payload=one, queue="removed", retention=brief) for one in (b"", b"value")]
 
         async def is_removed() -> bool:
-            return "removed its record" in (await client.explain(job.id)).summary
+            summaries = [(await client.explain(job.id)).summary for job in jobs]
+            return all("removed its record" in one for one in summaries)
 
-        await eventually(is_removed, "the job's removal")
-        assert not any(await output([*sdk, "wait", str(job.id)], [node]))
+        await eventually(is_removed, "the jobs' removal")
+        assert ["".join(await output([*sdk, "wait", str(job.id)], [node])) for job in jobs] == ["", "removed"]
         worker.stop()

@@ -79,7 +79,7 @@ An action of `flow` has "do", "name" and the fields below. With "catch", the scr
 ## The client
 
 * `PROGRAM create NAME TIMEOUT_MS` creates a cron job, reads it back, and prints its id and name.
-* `PROGRAM wait JOB_ID` waits for the job's result, and prints it.
+* `PROGRAM wait JOB_ID` waits for the job's result, and prints it, or `removed` if it is no longer stored.
 * `PROGRAM tour NAMESPACE` makes each kind of call, and prints a line for each. It needs a worker.
 * `PROGRAM keys NAMESPACE` sends the task "hold" to the queue "keys", with a job key that is the payload's first letter.
   `test_job_keys.py` lists the calls and what they print.

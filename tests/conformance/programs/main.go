@@ -46,7 +46,11 @@ func main() {
 		fmt.Println(job.Id, must(client.Get(ctx, job.Id)).GetName())
 	case "wait":
 		client := must(raftsched.NewClient(raftsched.Config{}))
-		fmt.Println(must(raftsched.WaitResult[string](ctx, client, must(strconv.ParseUint(os.Args[2], 10, 64)))))
+		result, err := raftsched.WaitResult[string](ctx, client, must(strconv.ParseUint(os.Args[2], 10, 64)))
+		if errors.Is(err, raftsched.ErrResultRemoved) {
+			result, err = "removed", nil
+		}
+		fmt.Println(must(result, err))
 	case "list":
 		for job, err := range must(raftsched.NewClient(raftsched.Config{})).Jobs(ctx, nil) {
 			fmt.Println(must(job, err).Id)

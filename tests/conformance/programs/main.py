@@ -22,6 +22,7 @@ from raftsched.client import (
     Node,
     PermanentError,
     RaftschedError,
+    ResultRemoved,
     RetryAfter,
     RetryPolicy,
     Snooze,
@@ -379,7 +380,10 @@ def create(name: str, timeout_ms: str) -> None:
 
 def wait(job_id: str) -> None:
     with SyncClient() as client:
-        say(client.wait_result(int(job_id)).decode())
+        try:
+            say(client.wait_result(int(job_id)).decode())
+        except ResultRemoved:
+            say("removed")
 
 
 def list_jobs() -> None:

@@ -323,7 +323,14 @@ try {
   if (mode === "calls") await calls(new Client({ timeoutMs: Number(name) }));
   if (mode === "misspell") await misspell(name);
   if (mode === "list") for await (const job of new Client().jobs()) say(job.id);
-  if (mode === "wait") say(await new Client().waitResult(BigInt(name), text));
+  if (mode === "wait") {
+    try {
+      say(await new Client().waitResult(BigInt(name), text));
+    } catch (error) {
+      if (!(error instanceof RaftschedError && error.resultRemoved)) throw error;
+      say("removed");
+    }
+  }
   if (mode === "create") {
     const client = new Client({ timeoutMs: Number(timeoutMs) });
     const job = await client.create("echo", { name, cron: "0 0 1 1 *" });
