@@ -86,7 +86,8 @@ def test_a_deletion_continues_behind_every_gap(
     assert gaps(node)
     assert len(kept(node)) <= 1 + sum(end in "dt" for end in ends)
     delete_all(node)
-    assert left(node) == set()
+    # Retention has left the tombstones, which expire by age.
+    assert left(node) == {"tombstones"}
     assert node.machine.counters.dead_letters == 0
 
 
