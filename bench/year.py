@@ -5,8 +5,8 @@
 
 The exit code is 1 if the store's size, the memory or the CPU time per execution of any later month differs from that of
 the second month by more than `bound_percent`. With `--sends`, single sends run against the Helm chart's size budget.
-The store must then fit at the end of every day. Once every age limit has been reached, the days are compared by the
-store's size, the history that fits, and the request ids.
+The store must then fit at the end of every day, within the 2 % at which a node counts the budget as met. Once every age
+limit has been reached, the days are compared by the store's size, the history that fits, and the request ids.
 docs/benchmark-methods.md describes the method.
 """
 
@@ -29,6 +29,7 @@ from bench.support.company import START_MS, Company
 from bench.support.machine import describe_run
 from bench.support.memory import private_bytes
 from bench.support.single_machine import Bench, ack
+from raftsched.dispatch.eviction_loop import TOLERANCE
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.store.environment import TABLE_NAMES
@@ -138,7 +139,7 @@ def main() -> int:
     drifts = {figure: drift_percent(periods, figure) for figure in (JUDGED_OF_SENDS if arguments.sends else JUDGED)}
     within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}
     if arguments.sends:
-        within_bound["budget_bytes"] = all(day["store_bytes"] <= budget_bytes for day in every)
+        within_bound["budget_bytes"] = all(day["store_bytes"] <= budget_bytes * (1 + TOLERANCE) for day in every)
     result = {
         "benchmark": "year",
         **describe_run(arguments.data),
