@@ -65,8 +65,8 @@ class CheckedCursor:
     def set_range(self, key: bytes) -> bool:
         if (following := self._find(key)) == key != b"":
             return True
-        # A second search may take another path, and meet a corrupt key.
-        if (self.key() if self._cursor.set_range(key) else b"") != following:
+        # A second search may take another path, and meet a corrupt key, even one that equals `following`.
+        if (self._verified_key() if self._cursor.set_range(key) else b"") != following:
             raise self._codec.error(key, _OUT_OF_ORDER)
         return following != b""
 

@@ -186,7 +186,7 @@ def test_a_file_that_lacks_only_pages_that_nothing_uses_is_opened(
 ) -> None:
     data = short_file(tmp_path / "store")
     if is_large:
-        monkeypatch.setattr(structure.check_structure, "__kwdefaults__", {"max_bytes": 1})
+        monkeypatch.setitem(structure.check_structure.__kwdefaults__, "max_bytes", 1)
     before = data.stat().st_size
     store = Store(data.parent)
     with store.read() as view:
@@ -202,7 +202,7 @@ def test_a_file_that_lacks_a_page_in_use_is_refused(
 ) -> None:
     data = filled(tmp_path / "store")
     if is_large:
-        monkeypatch.setattr(structure.check_structure, "__kwdefaults__", {"max_bytes": 1})
+        monkeypatch.setitem(structure.check_structure.__kwdefaults__, "max_bytes", 1)
     with data.open("r+b") as file:
         file.truncate(data.stat().st_size // 2 // 4096 * 4096)
     with pytest.raises(StoreCorrupt, match="bytes where" if is_large else "corrupt"):
