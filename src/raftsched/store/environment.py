@@ -183,7 +183,8 @@ class Tables:
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
 
 
-def _read_codecs(txn: lmdb.Transaction[bytes], tables: Tables) -> dict[Table, RowCodec]:
+def read_codecs(txn: lmdb.Transaction[bytes], tables: Tables) -> dict[Table, RowCodec]:
+    """Returns the codec of each table, and verifies the rows that describe the store's format."""
     position = coverage.read(partial(txn.get, db=tables.meta))
     return dict(zip(tables.in_order, coverage.codecs_at(position, TABLE_NAMES), strict=True))
 
@@ -256,7 +257,7 @@ class View:
     @property
     def codecs(self) -> Mapping[Table, RowCodec]:
         if RowCodec not in self.shared:
-            self.shared[RowCodec] = _read_codecs(self.txn, self.tables)
+            self.shared[RowCodec] = read_codecs(self.txn, self.tables)
         found: Mapping[Table, RowCodec] = self.shared[RowCodec]
         return found
 
@@ -432,7 +433,7 @@ class Store:
     @cached_property
     def codecs(self) -> Mapping[Table, RowCodec]:
         """The codec of each table, as of the write transaction."""
-        return _read_codecs(self.write, self.tables)
+        return read_codecs(self.write, self.tables)
 
     def forget_codecs(self) -> None:
         vars(self).pop("codecs", None)

@@ -23,7 +23,7 @@ import lmdb
 from raftsched.model.errors import NodeNotReady
 from raftsched.store.batches import Row, ascends, batch_after, take_batch
 from raftsched.store.checksums.layout import RowCodec
-from raftsched.store.environment import LMDB_MAJOR, TABLE_NAMES, Store, Table, View
+from raftsched.store.environment import LMDB_MAJOR, TABLE_NAMES, Store, Table, View, read_codecs
 from raftsched.store.files.large_values import LargeValueCursor
 
 # The most bytes that one commit saves. Deleting large values is quick, but copying them all would stall the writer.
@@ -76,11 +76,13 @@ class Scan:
         with ExitStack() as stack:
             with self._store.between_commits:
                 view = stack.enter_context(self._store.read())
+                # The view's own codecs may have been cached before the rows that describe the format became corrupt.
+                codecs = read_codecs(view.txn, view.tables)
                 for name in TABLE_NAMES:
                     table = getattr(view.tables, name)
                     cursor = view.cursor(table)
                     last_key = cursor.key() if cursor.last() else b""
-                    codec, rows = view.codecs[table], view.entries(table)
+                    codec, rows = codecs[table], view.entries(table)
                     self._tables[name] = _TableScan(name, table, codec, rows, last_key, self._passes)
                 self._store.scans.add(self)
             return read(view)

@@ -91,6 +91,13 @@ def scan_table(store: Store, name: str) -> None:
         list(scan.batches(name))
 
 
+def test_a_scan_verifies_the_rows_that_describe_the_format(store: Store) -> None:
+    add_checksums(store)
+    for seed in range(10):
+        with flipped_bit(store, "meta", random.Random(seed), in_key=False), pytest.raises(StoreCorrupt):
+            scan_table(store, "meta")
+
+
 def test_a_delete_does_not_remove_a_row_whose_key_has_become_anothers(store: Store) -> None:
     add_checksums(store)
     writer, table = Writer(store), store.tables.payloads
