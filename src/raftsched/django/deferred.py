@@ -15,6 +15,7 @@ from django.db.models import Max, QuerySet
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable, deliver_together
 from raftsched.client.tasks.sending import Outgoing
+from raftsched.client.transport import request_ids
 from raftsched.django.models import OutboxRow
 from raftsched.django.outbox import all_rows, due_at
 from raftsched.django.settings import settings
@@ -152,6 +153,7 @@ class Batch:
         for send in self._sends[count:]:
             if send.state is _State.WAITING:
                 send.state = _State.DROPPED
+                request_ids.keep(send.outgoing.request_id)
                 if send.claim:
                     self._to_delete.append(send)
         del self._sends[count:]

@@ -15,6 +15,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from raftsched.client import InvalidField, NotSentYet
 from raftsched.django import app, outbox
 from raftsched.django.settings import settings
+from raftsched.state.rules.requests.generated_ids import GRACE_MS
 from tests.shop.models import Order
 from tests.shop.roles import ClusterWithRoles
 from tests.shop.tasks import add, count_orders, ship, ship_later
@@ -65,6 +66,21 @@ class AtTheCommit(TransactionTestCase):
         with rolled_back():
             ship.send(1)
         assert self.shipped() == []
+
+    def test_request_ids_are_released_despite_rollbacks_unless_the_outbox_has_them(self):
+        def stored_after_grace():
+            self.cluster.advance(GRACE_MS / 1000 + 60)
+            with self.cluster._node.core.store.read() as view:
+                return view.entries(view.tables.idempotency) // 2
+
+        before = stored_after_grace()
+        for order in range(3):
+            with transaction.atomic():
+                ship.using(delay=9_000).send(order)
+            with rolled_back():
+                ship.send(order)
+        assert self.shipped() == [0, 1, 2]
+        assert stored_after_grace() - before == (3 if settings().outbox else 1)
 
     def test_a_job_waits_for_the_transaction_of_any_database(self):
         with transaction.atomic("archive"):

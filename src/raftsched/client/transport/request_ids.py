@@ -15,6 +15,7 @@ from functools import lru_cache
 # The bound on the calls in flight that are tracked, and on the releases that wait for a call.
 _MOST = 100_000
 _NO_TAG = "0" * 32
+_LENGTH = len(f"auto.{_NO_TAG}.{_NO_TAG}")
 
 # The ids whose calls have not ended, each with its own tag, the tag that it releases, and its generator's `_finished`.
 _open: dict[str, tuple[str, str, deque[str]]] = {}
@@ -56,8 +57,11 @@ def succeeded(request_id: str) -> None:
 
 
 def keep(request_id: str) -> None:
-    """Rules out the release of an id that the caller knows. The release that the id carries is sent again."""
-    if found := _open.pop(request_id, None):
+    """Rules out the release of an id whose call has failed or was dropped. The release that it carries is sent again.
+
+    The id may have the suffix of one part of its call.
+    """
+    if found := _open.pop(request_id[:_LENGTH], None):
         _, released, finished = found
         if released != _NO_TAG:
             finished.append(released)

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from raftsched.client import JobSpec, Worker
+from raftsched.client import ExecutionNotFound, JobSpec, Worker
 from raftsched.state.rules.requests.generated_ids import GRACE_MS
 from raftsched.testing import LocalCluster
 
@@ -38,3 +38,14 @@ def test_only_the_last_id_stays(name: str) -> None:
         with cluster._node.core.store.read() as view:
             # The other id is that of the first `ensure`.
             assert view.entries(view.tables.idempotency) // 2 == 2
+
+
+def test_a_refused_part_of_a_call_loses_no_release() -> None:
+    with LocalCluster(app) as cluster:
+        for _ in range(3):
+            app.client.create("ping", delay=9_000)
+            with pytest.raises(ExecutionNotFound):
+                app.client.discard([999])
+        cluster.advance(GRACE_MS / 1000 + 60)
+        with cluster._node.core.store.read() as view:
+            assert view.entries(view.tables.idempotency) // 2 == 1
