@@ -47,13 +47,14 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
+    if command.level >= levels.CHECKSUMS:
+        # The position's own checksum covers the two rows above, and no view opens without it.
+        context.writer.set_checksum_position(checksum_position)
     if command.level == levels.SIZE_BUDGET and (command.budget_bytes or command.budget_percent):
         eviction_rows.put_initial_budget(context.writer, SizeBudget(command.budget_bytes, command.budget_percent))
     for begin in _MIGRATIONS.get(command.level, ()):
         begin(context)
     if command.level >= levels.CHECKSUMS:
-        # The position's own checksum covers the two rows above.
-        context.writer.set_checksum_position(checksum_position)
         checksums.advance(context.writer, CHECKSUMMED_AT_ONCE)
     return Done()
 

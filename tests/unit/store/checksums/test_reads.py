@@ -10,14 +10,17 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import keys
-from raftsched.store.checksums import migration
+from raftsched.store.checksums import coverage, migration
 from raftsched.store.checksums.layout import CHUNK_BYTES
 from raftsched.store.content import content_hash
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import TABLE_NAMES, Reads, Store, Table
 from raftsched.store.files import large_values
+from raftsched.store.formats import format_of_level
+from raftsched.store.meta.meta_keys import META_FORMAT
 from raftsched.store.scan import Scan
 from raftsched.store.scratch import ScratchStore
 from raftsched.store.writer import Writer
@@ -91,10 +94,14 @@ def scan_table(store: Store, name: str) -> None:
         list(scan.batches(name))
 
 
-def test_a_scan_verifies_the_rows_that_describe_the_format(store: Store) -> None:
+@pytest.mark.parametrize("in_key", [False, True])
+def test_a_scan_verifies_the_rows_that_describe_the_format(store: Store, in_key: bool) -> None:
+    writer = Writer(store)
+    writer.put(store.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(levels.CHECKSUMS)))
+    writer.set_checksum_position(coverage.START)
     add_checksums(store)
     for seed in range(10):
-        with flipped_bit(store, "meta", random.Random(seed), in_key=False), pytest.raises(StoreCorrupt):
+        with flipped_bit(store, "meta", random.Random(seed), in_key=in_key), pytest.raises(StoreCorrupt):
             scan_table(store, "meta")
 
 
