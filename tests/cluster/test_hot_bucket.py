@@ -10,13 +10,15 @@ from tests.cluster.disks import Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import Ledger
 from tests.cluster.links import Routes
-from tests.cluster.load import finish, wait_progress
+from tests.cluster.load import ALLOWANCE_MS, finish, wait_progress
 from tests.cluster.processes import now_ms
 from tests.waiting import sleep_while, until
 
 BUCKET = 3_000
 # The workers' 128 slots then need sixteen seconds, which is much longer than the three seconds to detect a fault.
 HANDLER_MS = 680
+# Even without a fault, the last job waits about this long for a slot.
+DRAIN_MS = BUCKET * HANDLER_MS // 128
 # Responses to workers are stalled for this long before the connections break, so that acks are in flight then.
 RESPONSES_STALLED_S = 0.4
 DISK_MEBIBYTES = 64
@@ -64,7 +66,7 @@ def test_a_node_that_is_frozen_during_a_hot_bucket_completes_nothing_twice(
     wait_progress(ledger, BUCKET // 10)
     cluster.nodes[paused].thaw()
     cluster.wait_serving()
-    report = finish(ledger)
+    report = finish(ledger, DRAIN_MS + ALLOWANCE_MS)
     assert report.matched_by_run == BUCKET
 
 
@@ -117,5 +119,5 @@ def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_
         disk.free_space()
         cluster.nodes[3].start()
         cluster.wait_serving()
-        report = finish(ledger)
+        report = finish(ledger, DRAIN_MS + ALLOWANCE_MS)
         assert report.matched_by_run == BUCKET
