@@ -19,6 +19,7 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
     visitor.sees("Its sender", within=visitor.card("Details"))
     (listed,) = shop.get(f"jobs?name_contains={name}&recent_runs=1")["items"]
     assert [one["waits_for"] for one in (listed["last_run"], *listed["recent_runs"])] == ["signal", "signal"]
+    visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 
 

@@ -84,6 +84,7 @@ def test_user_data_is_escaped_and_wrapped(visitor: Visitor, shop: Shop) -> None:
     refusal = visitor.page.evaluate("try { document.body.innerHTML = 'x' } catch (error) { error.message }")
     assert "TrustedHTML" in refusal
     visitor.errors[:] = [error for error in visitor.errors if "TrustedHTML" not in error]
+    visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 
 

@@ -36,6 +36,7 @@ def test_a_sent_task_is_found_by_name_argument_or_key(visitor: Visitor, shop: Sh
     record = visitor.card("Bulk actions").get_by_role("listitem").first
     visitor.sees("Delete jobs: 1 of 1", "argument or key contains: (hidden)", within=record)
     assert [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[:1]
+    visitor.leave()
     shop.call("POST", f"jobs/{jobs[0]}:delete")
 
 
@@ -56,6 +57,7 @@ def test_a_part_shows_its_different_matches_and_an_argument_is_exact(visitor: Vi
     visitor.sees("Argument is exactly", "Found 1 job", within=visitor.dialog)
     visitor.confirm("Delete them")
     until(lambda: [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[1:])
+    visitor.leave()
     shop.call("POST", f"jobs/{jobs[1]}:delete")
 
 
@@ -75,6 +77,7 @@ def test_arguments_and_keys_stay_harmless_text(visitor: Visitor, shop: Shop, nam
     visitor.open(shop.url, "failures?job=ConnectionRefusedError:+mailbox+unknown")
     visitor.main.get_by_role("link", name="Search in errors instead").click()
     visitor.sees("1 dead letter")
+    visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 
 

@@ -55,6 +55,10 @@ class Visitor:
         self.page.goto(f"{url}/#/{view}")
         self.page.evaluate("new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
 
+    def leave(self) -> None:
+        """Call it before a test deletes what the page may show. Otherwise the page's next poll can get a 404."""
+        self.page.close()
+
     def sign_in(self, token: str) -> None:
         self.main.get_by_label("Token").fill(token)
         self.press("Sign in")
