@@ -124,8 +124,10 @@ async def test_a_handler_whose_send_is_refused_keeps_to_its_attempts(tmp_path: P
 
 @pytest.mark.soak
 async def test_one_small_disk_suspends_nothing(tmp_path: Path) -> None:
-    with small_cluster(tmp_path, 3, filled=1) as (cluster, _):
+    with small_cluster(tmp_path, 3, filled=1) as (cluster, disks):
         async with working(cluster, Counter()) as client:
             await wait_for_successes(client, await client.create_many([JobSpec("result")] * JOBS))
-        # The jobs do not fit on that disk, so its node may have stopped.
+        # The jobs do not fit on that disk, so its node may have stopped. With room, it must catch up.
         cluster.nodes[1].kill()
+        disks[0].free_space()
+        cluster.nodes[1].start()
