@@ -19,6 +19,9 @@ from raftsched.model import levels
 from raftsched.model.job_settings import SETTINGS, Setting
 from raftsched.v1 import job_pb2
 
+# The options without which some settings are refused.
+_NEEDED = ("--overlap=queue", "--catch-up=all", "--at-most-once")
+
 
 def test_the_table_has_one_row_for_each_field_of_the_profile() -> None:
     assert sorted(setting.stored for setting in SETTINGS) == sorted(command_pb2.Profile.DESCRIPTOR.fields_by_name)
@@ -45,7 +48,7 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     if isinstance(getattr(JobSpec(""), setting.name), str):
         highest = "x" * highest
     option = f"--{setting.name.replace('_', '-')}={highest}{'ms' if is_duration else ''}"
-    with create.make_context("create", ["h", "--every=1h", "--overlap=queue", "--catch-up=all", option]) as parsed:
+    with create.make_context("create", ["h", "--every=1h", *_NEEDED, option]) as parsed:
         request = convert.job_message(job_spec("h", b"", parsed.params), "default")
     profile = command_pb2.Profile.FromString(profile_bytes(job_settings(request, recurring=True)))
     assert getattr(profile, setting.stored) == highest

@@ -2091,8 +2091,12 @@ type Worker struct {
 	// The handlers of which the worker gets only probes, because it fails their jobs and other workers do not. Sorted by
 	// name. Since 0.6.0.
 	EjectedHandlers []string `protobuf:"bytes,8,rep,name=ejected_handlers,json=ejectedHandlers,proto3" json:"ejected_handlers,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at
+	// most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead
+	// letter. Since 0.6.0.
+	AbsentSince   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Worker) Reset() {
@@ -2177,6 +2181,13 @@ func (x *Worker) GetDraining() bool {
 func (x *Worker) GetEjectedHandlers() []string {
 	if x != nil {
 		return x.EjectedHandlers
+	}
+	return nil
+}
+
+func (x *Worker) GetAbsentSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AbsentSince
 	}
 	return nil
 }
@@ -3036,7 +3047,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x18\n" +
-	"\aworkers\x18\x03 \x01(\rR\aworkers\"\x86\x02\n" +
+	"\aworkers\x18\x03 \x01(\rR\aworkers\"\xc5\x02\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -3046,7 +3057,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"expireTime\x12\x1a\n" +
 	"\bhandlers\x18\x06 \x03(\tR\bhandlers\x12\x1a\n" +
 	"\bdraining\x18\a \x01(\bR\bdraining\x12)\n" +
-	"\x10ejected_handlers\x18\b \x03(\tR\x0fejectedHandlers\"\x1a\n" +
+	"\x10ejected_handlers\x18\b \x03(\tR\x0fejectedHandlers\x12=\n" +
+	"\fabsent_since\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vabsentSince\"\x1a\n" +
 	"\x18StartVerificationRequest\"1\n" +
 	"\x19StartVerificationResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x18\n" +
@@ -3278,32 +3290,33 @@ var file_raftsched_v1_cluster_proto_depIdxs = []int32{
 	5,  // 35: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
 	7,  // 36: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
 	39, // 37: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
-	8,  // 38: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
-	31, // 39: raftsched.v1.BackupResponse.contents:type_name -> raftsched.v1.BackupContents
-	41, // 40: raftsched.v1.BackupContents.access_mode:type_name -> raftsched.v1.AccessMode
-	22, // 41: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
-	22, // 42: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
-	9,  // 43: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
-	15, // 44: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
-	25, // 45: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
-	27, // 46: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
-	29, // 47: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
-	32, // 48: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
-	34, // 49: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
-	36, // 50: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
-	10, // 51: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
-	16, // 52: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
-	26, // 53: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
-	28, // 54: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
-	30, // 55: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
-	33, // 56: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
-	35, // 57: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
-	37, // 58: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
-	51, // [51:59] is the sub-list for method output_type
-	43, // [43:51] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	39, // 38: raftsched.v1.Worker.absent_since:type_name -> google.protobuf.Timestamp
+	8,  // 39: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
+	31, // 40: raftsched.v1.BackupResponse.contents:type_name -> raftsched.v1.BackupContents
+	41, // 41: raftsched.v1.BackupContents.access_mode:type_name -> raftsched.v1.AccessMode
+	22, // 42: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
+	22, // 43: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
+	9,  // 44: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
+	15, // 45: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
+	25, // 46: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
+	27, // 47: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
+	29, // 48: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
+	32, // 49: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
+	34, // 50: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
+	36, // 51: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
+	10, // 52: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
+	16, // 53: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
+	26, // 54: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
+	28, // 55: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
+	30, // 56: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
+	33, // 57: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
+	35, // 58: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
+	37, // 59: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
+	52, // [52:60] is the sub-list for method output_type
+	44, // [44:52] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_cluster_proto_init() }

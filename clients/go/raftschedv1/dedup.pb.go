@@ -48,7 +48,11 @@ type ClaimRequest struct {
 	RecordsStart bool `protobuf:"varint,8,opt,name=records_start,json=recordsStart,proto3" json:"records_start,omitempty"`
 	// Only reads the key, linearizably and without a lease: `completed` says whether it is completed and unexpired. Set
 	// no other field but `namespace` and `key`. The keys of steps are refused. Needs cluster level 5. Since 0.5.0.
-	ReadOnly      bool `protobuf:"varint,9,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ReadOnly bool `protobuf:"varint,9,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// Claims the start of the attempt itself, which a worker must do before it calls the handler of a job with
+	// `at_most_once`. The execution is RUNNING afterwards, and `claimed` is true, also if the claim is repeated. Set no
+	// other field but `namespace`, `execution_id` and `token`. Needs cluster level 6. Since 0.6.0.
+	StartsAttempt bool `protobuf:"varint,10,opt,name=starts_attempt,json=startsAttempt,proto3" json:"starts_attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -142,6 +146,13 @@ func (x *ClaimRequest) GetRecordsStart() bool {
 func (x *ClaimRequest) GetReadOnly() bool {
 	if x != nil {
 		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *ClaimRequest) GetStartsAttempt() bool {
+	if x != nil {
+		return x.StartsAttempt
 	}
 	return false
 }
@@ -621,7 +632,7 @@ var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xc8\x02\n" +
+	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xef\x02\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -631,7 +642,9 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\x12*\n" +
 	"\x04step\x18\a \x01(\v2\x16.raftsched.v1.StepCallR\x04step\x12#\n" +
 	"\rrecords_start\x18\b \x01(\bR\frecordsStart\x12\x1b\n" +
-	"\tread_only\x18\t \x01(\bR\breadOnly\"\xd3\x01\n" +
+	"\tread_only\x18\t \x01(\bR\breadOnly\x12%\n" +
+	"\x0estarts_attempt\x18\n" +
+	" \x01(\bR\rstartsAttempt\"\xd3\x01\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +

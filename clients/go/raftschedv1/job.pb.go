@@ -1016,8 +1016,15 @@ type Job struct {
 	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
 	// Since 0.4.0.
 	ConcurrencyRatePerS float64 `protobuf:"fixed64,63,opt,name=concurrency_rate_per_s,json=concurrencyRatePerS,proto3" json:"concurrency_rate_per_s,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Each attempt starts at most once: a run that has begun is never leased again after a lost lease. It continues
+	// through an outage, and becomes a dead letter if its worker stays away for too long. Needs cluster level 6.
+	// Since 0.6.0.
+	AtMostOnce bool `protobuf:"varint,66,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	// How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when
+	// unset. Needs at_most_once. Since 0.6.0.
+	AtMostOnceGrace *durationpb.Duration `protobuf:"bytes,67,opt,name=at_most_once_grace,json=atMostOnceGrace,proto3" json:"at_most_once_grace,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -1485,6 +1492,20 @@ func (x *Job) GetConcurrencyRatePerS() float64 {
 		return x.ConcurrencyRatePerS
 	}
 	return 0
+}
+
+func (x *Job) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
+func (x *Job) GetAtMostOnceGrace() *durationpb.Duration {
+	if x != nil {
+		return x.AtMostOnceGrace
+	}
+	return nil
 }
 
 type isJob_Schedule interface {
@@ -4868,7 +4889,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x15\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa2\x16\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4944,7 +4965,10 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x05sends\x18> \x01(\x04R\x05sends\x122\n" +
 	"\x15omitted_payload_bytes\x18@ \x01(\rR\x13omittedPayloadBytes\x12'\n" +
 	"\x0fpayload_preview\x18A \x01(\tR\x0epayloadPreview\x123\n" +
-	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x1a9\n" +
+	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x12 \n" +
+	"\fat_most_once\x18B \x01(\bR\n" +
+	"atMostOnce\x12F\n" +
+	"\x12at_most_once_grace\x18C \x01(\v2\x19.google.protobuf.DurationR\x0fatMostOnceGrace\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
@@ -5451,107 +5475,108 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
 	67,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
-	3,   // 30: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
-	4,   // 31: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	66,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	66,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
-	18,  // 34: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
-	5,   // 35: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	67,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	66,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	66,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
-	6,   // 39: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	67,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	67,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
-	7,   // 42: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	67,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	67,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	66,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
-	11,  // 46: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	66,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	66,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	14,  // 49: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
-	14,  // 50: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 51: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
-	24,  // 52: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	33,  // 53: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	31,  // 54: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
-	24,  // 55: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
-	33,  // 56: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	25,  // 57: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	34,  // 58: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	68,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	38,  // 60: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	37,  // 61: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
-	35,  // 62: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 63: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	42,  // 64: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	35,  // 65: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 66: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 67: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	64,  // 68: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 69: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	65,  // 70: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
-	14,  // 71: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 72: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 73: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 74: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 75: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	69,  // 76: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 77: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 78: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 79: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 80: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 81: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 82: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 83: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	66,  // 84: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	66,  // 85: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 86: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 87: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 88: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 89: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	66,  // 90: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	66,  // 91: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 92: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 93: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	66,  // 94: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	66,  // 95: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	24,  // 96: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 97: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 98: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 99: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 100: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 101: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 102: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 103: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 104: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 105: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 106: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 107: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 108: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 109: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 110: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	25,  // 111: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 112: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 113: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 114: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 115: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 116: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 117: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 118: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 119: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 120: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 121: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 122: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 123: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 124: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 125: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	111, // [111:126] is the sub-list for method output_type
-	96,  // [96:111] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	67,  // 30: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
+	3,   // 31: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
+	4,   // 32: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
+	66,  // 33: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	66,  // 34: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	18,  // 35: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
+	5,   // 36: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
+	67,  // 37: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	66,  // 38: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	66,  // 39: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	6,   // 40: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
+	67,  // 41: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	67,  // 42: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	7,   // 43: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
+	67,  // 44: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	67,  // 45: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	66,  // 46: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	11,  // 47: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
+	66,  // 48: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	66,  // 49: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	14,  // 50: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
+	14,  // 51: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 52: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
+	24,  // 53: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
+	33,  // 54: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	31,  // 55: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
+	24,  // 56: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
+	33,  // 57: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 58: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	34,  // 59: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	68,  // 60: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	38,  // 61: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	37,  // 62: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
+	35,  // 63: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 64: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	42,  // 65: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 66: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 67: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 68: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	64,  // 69: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 70: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	65,  // 71: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	14,  // 72: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 73: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 74: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 75: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 76: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	69,  // 77: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 78: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 79: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 80: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 81: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 82: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 83: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 84: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	66,  // 85: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	66,  // 86: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 87: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 88: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 89: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 90: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	66,  // 91: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	66,  // 92: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 93: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 94: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	66,  // 95: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	66,  // 96: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	24,  // 97: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 98: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 99: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 100: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 101: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 102: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 103: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 104: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 105: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 106: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 107: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 108: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 109: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 110: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 111: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	25,  // 112: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 113: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 114: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 115: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 116: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 117: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 118: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 119: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 120: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 121: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 122: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 123: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 124: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 125: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 126: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	112, // [112:127] is the sub-list for method output_type
+	97,  // [97:112] is the sub-list for method input_type
+	97,  // [97:97] is the sub-list for extension type_name
+	97,  // [97:97] is the sub-list for extension extendee
+	0,   // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }

@@ -863,7 +863,10 @@ type Hello struct {
 	// True if the worker understands Fragment. A LeaseBatch with such a payload then arrives in fragments. Since 0.5.0.
 	UsesFragments bool `protobuf:"varint,9,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
 	// Set it if some handlers can use only a part of the worker's slots. Ignored below cluster level 6. Since 0.6.0.
-	SlotPool      *SlotPool `protobuf:"bytes,20,opt,name=slot_pool,json=slotPool,proto3" json:"slot_pool,omitempty"`
+	SlotPool *SlotPool `protobuf:"bytes,20,opt,name=slot_pool,json=slotPool,proto3" json:"slot_pool,omitempty"`
+	// True if the worker claims the start of each execution whose JobKind has `at_most_once_grace_ms`. Otherwise the
+	// cluster must assume that such an execution has begun as soon as it is leased. Since 0.6.0.
+	ClaimsStarts  bool `protobuf:"varint,21,opt,name=claims_starts,json=claimsStarts,proto3" json:"claims_starts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -966,6 +969,13 @@ func (x *Hello) GetSlotPool() *SlotPool {
 		return x.SlotPool
 	}
 	return nil
+}
+
+func (x *Hello) GetClaimsStarts() bool {
+	if x != nil {
+		return x.ClaimsStarts
+	}
+	return false
 }
 
 // A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their
@@ -1700,10 +1710,13 @@ type JobKind struct {
 	ContentType string                 `protobuf:"bytes,4,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	Tenant      string                 `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// 0: none.
-	RunTimeoutMs  uint64 `protobuf:"varint,6,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
-	MaxAttempts   uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunTimeoutMs uint64 `protobuf:"varint,6,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
+	MaxAttempts  uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	// If not 0, each attempt may start at most once. Claim its start with ClaimRequest.starts_attempt, and then keep its
+	// handler running until this long after the last renewed heartbeat was sent. Since 0.6.0.
+	AtMostOnceGraceMs uint64 `protobuf:"varint,8,opt,name=at_most_once_grace_ms,json=atMostOnceGraceMs,proto3" json:"at_most_once_grace_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *JobKind) Reset() {
@@ -1781,6 +1794,13 @@ func (x *JobKind) GetRunTimeoutMs() uint64 {
 func (x *JobKind) GetMaxAttempts() uint32 {
 	if x != nil {
 		return x.MaxAttempts
+	}
+	return 0
+}
+
+func (x *JobKind) GetAtMostOnceGraceMs() uint64 {
+	if x != nil {
+		return x.AtMostOnceGraceMs
 	}
 	return 0
 }
@@ -2939,7 +2959,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xec\x02\n" +
+	"intervalMs\"\x91\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -2951,7 +2971,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\x124\n" +
 	"\x16accepts_large_payloads\x18\b \x01(\bR\x14acceptsLargePayloads\x12%\n" +
 	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\x123\n" +
-	"\tslot_pool\x18\x14 \x01(\v2\x16.raftsched.v1.SlotPoolR\bslotPool\"<\n" +
+	"\tslot_pool\x18\x14 \x01(\v2\x16.raftsched.v1.SlotPoolR\bslotPool\x12#\n" +
+	"\rclaims_starts\x18\x15 \x01(\bR\fclaimsStarts\"<\n" +
 	"\bSlotPool\x12\x1a\n" +
 	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
@@ -3024,7 +3045,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\x0e2\x1b.raftsched.v1.UpstreamStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\x06 \x01(\tR\n" +
-	"errorClass\"\xdb\x01\n" +
+	"errorClass\"\x8d\x02\n" +
 	"\aJobKind\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x14\n" +
@@ -3032,7 +3053,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fcontent_type\x18\x04 \x01(\tR\vcontentType\x12\x16\n" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12$\n" +
 	"\x0erun_timeout_ms\x18\x06 \x01(\x04R\frunTimeoutMs\x12!\n" +
-	"\fmax_attempts\x18\a \x01(\rR\vmaxAttempts\"M\n" +
+	"\fmax_attempts\x18\a \x01(\rR\vmaxAttempts\x120\n" +
+	"\x15at_most_once_grace_ms\x18\b \x01(\x04R\x11atMostOnceGraceMs\"M\n" +
 	"\x10LeasedExecutions\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
 	"\rexecution_ids\x18\x02 \x03(\x06R\fexecutionIds\"`\n" +

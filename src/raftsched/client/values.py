@@ -101,6 +101,9 @@ class JobSpec:
     Failures:
         retry: See RetryPolicy. Default: three attempts, 1 s and 2 s apart.
         run_timeout: An attempt fails if it is still running this long after it was leased. Default: none.
+        at_most_once: If true, no attempt starts twice. A run continues through an outage, and becomes a dead letter
+            if its worker dies. Failed attempts are still retried. See docs/at-most-once.md. Default: false.
+        at_most_once_grace: The longest outage that such a run outlasts. Default: 1 hour.
         pause_after_failures: The job pauses itself after this many consecutive dead letters. Default: never.
 
     Sharing workers:
@@ -165,6 +168,8 @@ class JobSpec:
     if_waiting: IfWaitingChoice = IfWaiting.UNSPECIFIED
     if_running: IfRunningChoice = IfRunning.UNSPECIFIED
     max_delay: timedelta | float | None = None
+    at_most_once: bool = False
+    at_most_once_grace: timedelta | float | None = None
 
 
 @frozen(kw_only=True)
@@ -329,6 +334,8 @@ class Job:
     omitted_payload_bytes: int = 0
     # The beginning of the payload, as text. Set only by a list with `payload_previews`.
     payload_preview: str = field(default="", compare=False)
+    at_most_once: bool = False
+    at_most_once_grace: timedelta | None = None
 
 
 @frozen(kw_only=True)

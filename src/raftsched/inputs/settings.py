@@ -133,6 +133,9 @@ def profile_template(settings: CommonSettings) -> ProfileTemplate:
     elif job.concurrency_rate_per_s:
         raise InvalidField("needs a concurrency_key", field="concurrency_rate_per_s")
     _set_retry(profile, job.retry)
+    profile.at_most_once = job.at_most_once
+    if profile.at_most_once_grace_ms and not job.at_most_once:
+        raise InvalidField("needs at_most_once; set both, or neither", field="at_most_once_grace")
     if job.HasField("retention"):
         _set_retention(profile, job.retention)
     return ProfileTemplate(*(canonical_between(profile, *around) for around in pairwise((0, _TENANT, _KEY, _END))))

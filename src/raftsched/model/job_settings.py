@@ -108,6 +108,13 @@ SETTINGS = (
     Setting("run_timeout", "run_timeout_ms", Topic.FAILURES,
             "Fail an attempt that runs longer.  [default: no limit]",
             bounds=(1, limits.RUN_TIMEOUT_MAX_MS)),
+    Setting("at_most_once", "at_most_once", Topic.FAILURES,
+            "Never start an attempt twice. A run continues through an outage, and is a dead letter if its worker dies. "
+            "Failed attempts are still retried, up to --max-attempts.",
+            level=levels.AT_MOST_ONCE),
+    Setting("at_most_once_grace", "at_most_once_grace_ms", Topic.FAILURES,
+            "Longest outage that a run with --at-most-once outlasts.  [default: 1h]",
+            bounds=(limits.SECOND_MS, limits.AT_MOST_ONCE_GRACE_MAX_MS), level=levels.AT_MOST_ONCE),
     Setting("overlap", "overlap", Topic.OCCURRENCES,
             "Policy for a tick while an earlier run is unfinished.  [default: skip]",
             not_for=_ONE_OFFS),

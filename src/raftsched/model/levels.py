@@ -176,6 +176,8 @@ HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has ma
 PROVEN_TIMEOUTS = 6  # Run timeouts and `max_elapsed` apply only to attempts that are known to have begun.
 STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all limits and keys until it stops.
 
+AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
+
 
 def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""

@@ -60,6 +60,8 @@ PAUSED_QUEUES_MAX = 100_000
 
 # A higher threshold of consecutive failures would in practice never pause the job.
 PAUSE_AFTER_FAILURES_MAX = 10_000
+AT_MOST_ONCE_GRACE_DEFAULT_MS = HOUR_MS
+AT_MOST_ONCE_GRACE_MAX_MS = 7 * DAY_MS
 
 # This many ticks fit in one log entry below a megabyte, and cover about a year at one every five minutes.
 BACKFILL_MAX_TICKS = 100_000

@@ -116,6 +116,7 @@ COMMENTS = {
     'raftsched.v1.Worker.handlers': "The worker's handlers, sorted by name. Empty if the worker declares none, at cluster level 1, and once the response contains 2 MiB of handler names.",
     'raftsched.v1.Worker.draining': 'True if the worker is shutting down and is finishing its running handlers. Always false at cluster level 1.',
     'raftsched.v1.Worker.ejected_handlers': 'The handlers of which the worker gets only probes, because it fails their jobs and other workers do not. Sorted by name. Since 0.6.0.',
+    'raftsched.v1.Worker.absent_since': 'Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead letter. Since 0.6.0.',
     'raftsched.v1.StartVerificationResponse.index': 'The log index at which every node reads its state. If this node is already verifying, it is the index of that verification.',
     'raftsched.v1.GetVerificationResponse.node': 'The id of the responding node.',
     'raftsched.v1.GetVerificationResponse.index': 'The log index at which the state is verified. 0 if this node has verified nothing since its start; the fields below are then unset.',

@@ -28,7 +28,7 @@ from raftsched.v1 import child_pb2 as raftsched_dot_v1_dot_child__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/dedup.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xeb\x01\n\x0c\x43laimRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0c\x65xecution_id\x18\x05 \x01(\x04\x12\x1d\n\x15keep_while_unfinished\x18\x06 \x01(\x08\x12$\n\x04step\x18\x07 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12\x15\n\rrecords_start\x18\x08 \x01(\x08\x12\x11\n\tread_only\x18\t \x01(\x08\"\x98\x01\n\rClaimResponse\x12\x0f\n\x07\x63laimed\x18\x01 \x01(\x08\x12\x11\n\tcompleted\x18\x02 \x01(\x08\x12\x0e\n\x06result\x18\x03 \x01(\x0c\x12\x13\n\x0bowner_token\x18\x04 \x01(\x06\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05index\x18\x06 \x01(\x04\"\x99\x01\n\x0f\x43ompleteRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\x0e\n\x06result\x18\x04 \x01(\x0c\x12$\n\x04step\x18\x05 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12!\n\x03put\x18\x06 \x01(\x0b\x32\x14.raftsched.v1.KeyPut\"Y\n\x06KeyPut\x12\'\n\x04keep\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"!\n\x10\x43ompleteResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"w\n\x15\x42ulkChangeKeysRequest\x12\x32\n\x0b\x63ompletions\x18\x01 \x03(\x0b\x32\x1d.raftsched.v1.CompleteRequest\x12*\n\x06\x63laims\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.ClaimRequest\"D\n\x16\x42ulkChangeKeysResponse\x12*\n\x08outcomes\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.KeyOutcome\"\xa7\x01\n\nKeyOutcome\x12\x34\n\ncompletion\x18\x01 \x01(\x0b\x32\x1e.raftsched.v1.CompleteResponseH\x00\x12,\n\x05\x63laim\x18\x02 \x01(\x0b\x32\x1b.raftsched.v1.ClaimResponseH\x00\x12*\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.CreateErrorH\x00\x42\t\n\x07outcome2\xf8\x01\n\x0c\x44\x65\x64upService\x12@\n\x05\x43laim\x12\x1a.raftsched.v1.ClaimRequest\x1a\x1b.raftsched.v1.ClaimResponse\x12I\n\x08\x43omplete\x12\x1d.raftsched.v1.CompleteRequest\x1a\x1e.raftsched.v1.CompleteResponse\x12[\n\x0e\x42ulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/dedup.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\x83\x02\n\x0c\x43laimRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0c\x65xecution_id\x18\x05 \x01(\x04\x12\x1d\n\x15keep_while_unfinished\x18\x06 \x01(\x08\x12$\n\x04step\x18\x07 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12\x15\n\rrecords_start\x18\x08 \x01(\x08\x12\x11\n\tread_only\x18\t \x01(\x08\x12\x16\n\x0estarts_attempt\x18\n \x01(\x08\"\x98\x01\n\rClaimResponse\x12\x0f\n\x07\x63laimed\x18\x01 \x01(\x08\x12\x11\n\tcompleted\x18\x02 \x01(\x08\x12\x0e\n\x06result\x18\x03 \x01(\x0c\x12\x13\n\x0bowner_token\x18\x04 \x01(\x06\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05index\x18\x06 \x01(\x04\"\x99\x01\n\x0f\x43ompleteRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\x0e\n\x06result\x18\x04 \x01(\x0c\x12$\n\x04step\x18\x05 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12!\n\x03put\x18\x06 \x01(\x0b\x32\x14.raftsched.v1.KeyPut\"Y\n\x06KeyPut\x12\'\n\x04keep\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"!\n\x10\x43ompleteResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"w\n\x15\x42ulkChangeKeysRequest\x12\x32\n\x0b\x63ompletions\x18\x01 \x03(\x0b\x32\x1d.raftsched.v1.CompleteRequest\x12*\n\x06\x63laims\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.ClaimRequest\"D\n\x16\x42ulkChangeKeysResponse\x12*\n\x08outcomes\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.KeyOutcome\"\xa7\x01\n\nKeyOutcome\x12\x34\n\ncompletion\x18\x01 \x01(\x0b\x32\x1e.raftsched.v1.CompleteResponseH\x00\x12,\n\x05\x63laim\x18\x02 \x01(\x0b\x32\x1b.raftsched.v1.ClaimResponseH\x00\x12*\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.CreateErrorH\x00\x42\t\n\x07outcome2\xf8\x01\n\x0c\x44\x65\x64upService\x12@\n\x05\x43laim\x12\x1a.raftsched.v1.ClaimRequest\x1a\x1b.raftsched.v1.ClaimResponse\x12I\n\x08\x43omplete\x12\x1d.raftsched.v1.CompleteRequest\x1a\x1e.raftsched.v1.CompleteResponse\x12[\n\x0e\x42ulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,21 +36,21 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.dedup_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CLAIMREQUEST']._serialized_start=158
-  _globals['_CLAIMREQUEST']._serialized_end=393
-  _globals['_CLAIMRESPONSE']._serialized_start=396
-  _globals['_CLAIMRESPONSE']._serialized_end=548
-  _globals['_COMPLETEREQUEST']._serialized_start=551
-  _globals['_COMPLETEREQUEST']._serialized_end=704
-  _globals['_KEYPUT']._serialized_start=706
-  _globals['_KEYPUT']._serialized_end=795
-  _globals['_COMPLETERESPONSE']._serialized_start=797
-  _globals['_COMPLETERESPONSE']._serialized_end=830
-  _globals['_BULKCHANGEKEYSREQUEST']._serialized_start=832
-  _globals['_BULKCHANGEKEYSREQUEST']._serialized_end=951
-  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_start=953
-  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_end=1021
-  _globals['_KEYOUTCOME']._serialized_start=1024
-  _globals['_KEYOUTCOME']._serialized_end=1191
-  _globals['_DEDUPSERVICE']._serialized_start=1194
-  _globals['_DEDUPSERVICE']._serialized_end=1442
+  _globals['_CLAIMREQUEST']._serialized_end=417
+  _globals['_CLAIMRESPONSE']._serialized_start=420
+  _globals['_CLAIMRESPONSE']._serialized_end=572
+  _globals['_COMPLETEREQUEST']._serialized_start=575
+  _globals['_COMPLETEREQUEST']._serialized_end=728
+  _globals['_KEYPUT']._serialized_start=730
+  _globals['_KEYPUT']._serialized_end=819
+  _globals['_COMPLETERESPONSE']._serialized_start=821
+  _globals['_COMPLETERESPONSE']._serialized_end=854
+  _globals['_BULKCHANGEKEYSREQUEST']._serialized_start=856
+  _globals['_BULKCHANGEKEYSREQUEST']._serialized_end=975
+  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_start=977
+  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_end=1045
+  _globals['_KEYOUTCOME']._serialized_start=1048
+  _globals['_KEYOUTCOME']._serialized_end=1215
+  _globals['_DEDUPSERVICE']._serialized_start=1218
+  _globals['_DEDUPSERVICE']._serialized_end=1466
 # @@protoc_insertion_point(module_scope)

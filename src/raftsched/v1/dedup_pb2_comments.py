@@ -12,6 +12,7 @@ COMMENTS = {
     'raftsched.v1.ClaimRequest.step': 'Only for a step, under a lease that has a journal. Since 0.5.0.',
     'raftsched.v1.ClaimRequest.records_start': 'Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has ended, as it has when it is a dead letter. Excludes keep_while_unfinished, and needs cluster level 5. Since 0.5.0.',
     'raftsched.v1.ClaimRequest.read_only': 'Only reads the key, linearizably and without a lease: `completed` says whether it is completed and unexpired. Set no other field but `namespace` and `key`. The keys of steps are refused. Needs cluster level 5. Since 0.5.0.',
+    'raftsched.v1.ClaimRequest.starts_attempt': 'Claims the start of the attempt itself, which a worker must do before it calls the handler of a job with `at_most_once`. The execution is RUNNING afterwards, and `claimed` is true, also if the claim is repeated. Set no other field but `namespace`, `execution_id` and `token`. Needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.ClaimResponse.completed': 'Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns the key.',
     'raftsched.v1.CompleteRequest.result': 'Up to 64 KiB.',
     'raftsched.v1.CompleteRequest.step': 'Set exactly if the claim has set it. Since 0.5.0.',

@@ -64,6 +64,8 @@ COMMENTS = {
     'raftsched.v1.Job.omitted_payload_bytes': 'Output only. Only GetJob returns a payload above 256 KiB. Other calls leave it empty, and give its size here.',
     'raftsched.v1.Job.payload_preview': 'The payload\'s first 200 characters, with the escapes of JSON decoded, and then "…" if there are more. A binary payload shows as "(binary)" and its first bytes in hex. The text may contain control characters. Set only by ListJobs with `payload_previews`; ignored in requests. Since 0.5.0.',
     'raftsched.v1.Job.concurrency_rate_per_s': "The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4. Since 0.4.0.",
+    'raftsched.v1.Job.at_most_once': 'Each attempt starts at most once: a run that has begun is never leased again after a lost lease. It continues through an outage, and becomes a dead letter if its worker stays away for too long. Needs cluster level 6. Since 0.6.0.',
+    'raftsched.v1.Job.at_most_once_grace': 'How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when unset. Needs at_most_once. Since 0.6.0.',
     'raftsched.v1.IfWaiting': 'What a create does if a job with its key waits. It returns that job in both cases.',
     'raftsched.v1.IfWaiting.IF_WAITING_UNSPECIFIED': 'Means REPLACE.',
     'raftsched.v1.IfWaiting.IF_WAITING_REPLACE': 'The waiting job keeps its id, and gets the new payload, time, labels and settings.',

@@ -120,7 +120,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -131,6 +131,7 @@ class Hello(_message.Message):
     ACCEPTS_LARGE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
     USES_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     SLOT_POOL_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -141,7 +142,8 @@ class Hello(_message.Message):
     accepts_large_payloads: bool
     uses_fragments: bool
     slot_pool: SlotPool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ...) -> None: ...
+    claims_starts: bool
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ...) -> None: ...
 
 class SlotPool(_message.Message):
     __slots__ = ("handlers", "slots")
@@ -286,7 +288,7 @@ class UpstreamExecution(_message.Message):
     def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class JobKind(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts", "at_most_once_grace_ms")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -294,6 +296,7 @@ class JobKind(_message.Message):
     TENANT_FIELD_NUMBER: _ClassVar[int]
     RUN_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -301,7 +304,8 @@ class JobKind(_message.Message):
     tenant: str
     run_timeout_ms: int
     max_attempts: int
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
+    at_most_once_grace_ms: int
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ..., at_most_once_grace_ms: _Optional[int] = ...) -> None: ...
 
 class LeasedExecutions(_message.Message):
     __slots__ = ("token", "execution_ids")

@@ -84,6 +84,8 @@ def update_command(
     for name in ("concurrency_limit", "concurrency_rate_per_s"):
         if name not in names and not wanted.concurrency_key:
             wanted.ClearField(name)
+    if "at_most_once_grace" not in names and not wanted.at_most_once:
+        wanted.ClearField("at_most_once_grace")
     try:
         resolve_hashed(wanted)
     except InvalidField as error:

@@ -73,6 +73,8 @@ def setting_options(command: Callable[..., Any]) -> Callable[..., Any]:
             topic=setting.topic,
             type=_click_type(field),
             multiple=is_list,
+            # A flag that is not given must stay None, so that `job update` leaves the setting alone.
+            **({"is_flag": True, "default": None} if field.kind is bool else {}),
             metavar=setting.option.partition(" ")[2] or None,
             help=setting.help + " Repeat for several." * is_list,
         )(command)

@@ -89,6 +89,8 @@ class CreateCalls(ClientPart):
         if_waiting: IfWaitingChoice = IfWaiting.UNSPECIFIED,
         if_running: IfRunningChoice = IfRunning.UNSPECIFIED,
         max_delay: timedelta | float | None = None,
+        at_most_once: bool = False,
+        at_most_once_grace: timedelta | float | None = None,
         request_id: str | None = None,
     ) -> Job:
         """Registers one job. When this returns, the job is on the disks of a quorum.

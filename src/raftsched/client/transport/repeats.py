@@ -26,6 +26,8 @@ TASK_SETTINGS = (
     "labels",
     "retry",
     "run_timeout",
+    "at_most_once",
+    "at_most_once_grace",
     "start_deadline",
     "concurrency_key",
     "concurrency_limit",

@@ -302,7 +302,7 @@ class Once(_message.Message):
     def __init__(self, about: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key", "at_most_once", "at_most_once_grace_ms")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -336,6 +336,8 @@ class Profile(_message.Message):
     JITTER_AROUND_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_RATE_FIELD_NUMBER: _ClassVar[int]
     HAS_KEY_FIELD_NUMBER: _ClassVar[int]
+    AT_MOST_ONCE_FIELD_NUMBER: _ClassVar[int]
+    AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -369,7 +371,9 @@ class Profile(_message.Message):
     jitter_around: bool
     concurrency_rate: int
     has_key: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ...) -> None: ...
+    at_most_once: bool
+    at_most_once_grace_ms: int
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
@@ -785,16 +789,18 @@ class Verify(_message.Message):
     def __init__(self) -> None: ...
 
 class OpenSession(_message.Message):
-    __slots__ = ("worker", "queues", "ttl_ms", "namespace")
+    __slots__ = ("worker", "queues", "ttl_ms", "namespace", "claims_starts")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     worker: str
     queues: _containers.RepeatedScalarFieldContainer[str]
     ttl_ms: int
     namespace: str
-    def __init__(self, worker: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., ttl_ms: _Optional[int] = ..., namespace: _Optional[str] = ...) -> None: ...
+    claims_starts: bool
+    def __init__(self, worker: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., ttl_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., claims_starts: bool = ...) -> None: ...
 
 class NameHandlers(_message.Message):
     __slots__ = ("session", "handlers", "accepts_large_payloads", "slot_pool")
@@ -1071,7 +1077,7 @@ class ChangeKeys(_message.Message):
     def __init__(self, completions: _Optional[_Iterable[_Union[CompleteKey, _Mapping]]] = ..., claims: _Optional[_Iterable[_Union[ClaimKey, _Mapping]]] = ...) -> None: ...
 
 class ClaimKey(_message.Message):
-    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished", "step", "records_start", "read_only")
+    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished", "step", "records_start", "read_only", "starts_attempt")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
@@ -1081,6 +1087,7 @@ class ClaimKey(_message.Message):
     STEP_FIELD_NUMBER: _ClassVar[int]
     RECORDS_START_FIELD_NUMBER: _ClassVar[int]
     READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    STARTS_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     execution: int
@@ -1090,7 +1097,8 @@ class ClaimKey(_message.Message):
     step: _child_pb2.StepCall
     records_start: bool
     read_only: bool
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ..., read_only: bool = ...) -> None: ...
+    starts_attempt: bool
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ..., read_only: bool = ..., starts_attempt: bool = ...) -> None: ...
 
 class CompleteKey(_message.Message):
     __slots__ = ("namespace", "key", "token", "result", "step", "put")

@@ -169,4 +169,5 @@ class ProfileCache:
 @lru_cache(maxsize=2_048)
 def _encode_for_worker(serialized: bytes) -> bytes:
     message = command_pb2.Profile.FromString(serialized)
-    return worker_pb2.JobKind(**{name: getattr(message, name) for name in _WORKER_SETTINGS}).SerializeToString()
+    settings = {name: getattr(message, name) for name in _WORKER_SETTINGS}
+    return worker_pb2.JobKind(**settings, at_most_once_grace_ms=profiles.grace_ms(message)).SerializeToString()

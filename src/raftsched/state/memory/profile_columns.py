@@ -42,6 +42,7 @@ class Traits:
     run_timeout_ms: int
     max_elapsed_ms: int
     start_deadline_ms: int
+    at_most_once_grace_ms: int
     pause_after_failures: int
     retention_age_ms: int
     retention_executions: int

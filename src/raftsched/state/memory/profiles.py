@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.jitter import job_jitter_ms
-from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
+from raftsched.model.limits import AT_MOST_ONCE_GRACE_DEFAULT_MS, OVERLAP_QUEUE_DEFAULT
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 from raftsched.store.jobs import profile_rows
@@ -50,6 +50,8 @@ class Profile:
     early_ms: int
     run_timeout_ms: int
     max_elapsed_ms: int
+    # The grace time of jobs that start at most once, and 0 for other jobs.
+    at_most_once_grace_ms: int
     pause_after_failures: int
     retention_age_ms: int
     retention_executions: int
@@ -132,6 +134,11 @@ def read_profile(reader: Reader, key: bytes, *, by_namespace: bool = False) -> P
     return decode_profile(keys.unpack_small_id(key), profile_rows.read(reader, key), by_namespace=by_namespace)
 
 
+def grace_ms(message: command_pb2.Profile) -> int:
+    """Returns the grace time of jobs that start at most once, or 0 for other jobs."""
+    return (message.at_most_once_grace_ms or AT_MOST_ONCE_GRACE_DEFAULT_MS) if message.at_most_once else 0
+
+
 @lru_cache(maxsize=2_048)
 def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     """Returns the fields of a Profile from `source` on. Cached, since many profiles differ only in tenant and key."""
@@ -146,6 +153,7 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "early_ms": message.jitter_ms if message.jitter_around else 0,
         "run_timeout_ms": message.run_timeout_ms,
         "max_elapsed_ms": message.max_elapsed_ms,
+        "at_most_once_grace_ms": grace_ms(message),
         "pause_after_failures": message.pause_after_failures,
         "retention_age_ms": message.retention_age_ms,
         "retention_executions": message.retention_executions,

@@ -165,7 +165,7 @@ def test_a_misspelt_key_is_corrected(key: str, advice: str) -> None:
     "key", ["max_running", "max_runtime", "max_retries", "env", "include", "hold", "state", "concurrency", "extras"]
 )
 def test_no_key_of_another_meaning_is_suggested(key: str) -> None:
-    assert "unknown key; the keys are calendars, " in refusal(f"{JOB}    {key}: {{pages: 1}}\n")
+    assert "unknown key; the keys are at_most_once, " in refusal(f"{JOB}    {key}: {{pages: 1}}\n")
 
 
 def test_advice_fits_the_value_and_the_format() -> None:
