@@ -220,7 +220,7 @@ def test_a_dead_letter_is_discarded(cli: CommandLine) -> None:
         ("[]", "JSON object"),
         ("{}", "command must be a string"),
         ('{"command": "true", "shell": "zsh"}', "unknown field 'shell'"),
-        ('{"command": "true", "env": {"A": 1}}', "env must map"),
+        ('{"command": "true", "env": {"A": [1]}}', "env must map"),
         ('{"command": "true", "user": "no-such-user"}', "no-such-user"),
     ],
 )

@@ -35,7 +35,7 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Fai
 from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.responses import print_response
-from raftsched.cli.worker.shell_handler import read_payload
+from raftsched.cli.worker.shell_payload import read_payload
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName
 from raftsched.saved_text import decode_text

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from raftsched.cli.crontab.file import Crontab, Entry, Remark, split_percent
-from raftsched.cli.worker.shell_handler import SHELL_HANDLER
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import JobSpec, OverlapPolicy, RetryPolicy
 from raftsched.model.cron_input import resolve_expression
 from raftsched.model.errors import RaftschedError

@@ -16,7 +16,8 @@ from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.reload import own_command_without, run_reloading
-from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
+from raftsched.cli.worker.shell_handler import run_shell
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes

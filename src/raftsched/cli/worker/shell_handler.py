@@ -1,57 +1,14 @@
-"""The handler `shell.run`: runs the command in a job's payload on the worker's machine.
-
-The payload is a JSON object with the keys `command` (required), `stdin` (text), `env` (variables) and `user` (null
-means the worker's own user).
-"""
+"""The handler `shell.run`: runs the command in a job's payload on the worker's machine."""
 
 import codecs
-import json
 import logging
-from dataclasses import dataclass, field
-from typing import Any
 
+from raftsched.cli.worker.shell_payload import read_payload
 from raftsched.cli.worker.shell_process import UserRefused, account_for, run_command
 from raftsched.client import Context, PlainFailure
 from raftsched.client.transport.token import SHELL_JOB_VARIABLE
 
-SHELL_HANDLER = "shell.run"
-
 log = logging.getLogger("raftsched.cli.shell_handler")
-
-
-@dataclass(frozen=True)
-class ShellPayload:
-    """A command with its input, environment and user."""
-
-    command: str
-    stdin: str = ""
-    env: dict[str, str] = field(default_factory=dict)
-    user: str | None = None
-
-
-def read_payload(payload: bytes) -> ShellPayload:
-    """Parses and validates a shell job's payload. Raises ValueError, naming the invalid field."""
-    try:
-        document = json.loads(payload)
-    except ValueError as error:
-        raise ValueError(f"the payload is not JSON: {error}") from None
-    if not isinstance(document, dict):
-        raise ValueError('the payload must be a JSON object, such as {"command": "df -h"}')
-    unknown = sorted(set(document) - {"command", "stdin", "env", "user"})
-    if unknown:
-        raise ValueError(f"unknown field {unknown[0]!r}; known are command, stdin, env, user")
-    command, stdin, env, user = (document.get(name) for name in ("command", "stdin", "env", "user"))
-    if not isinstance(command, str) or not command.strip():
-        raise ValueError("command must be a string that is not blank")
-    if stdin is not None and not isinstance(stdin, str):
-        raise ValueError("stdin must be a string")
-    if user is not None and (not isinstance(user, str) or not user):
-        raise ValueError("user must be the name of a user, or null")
-    if env is not None and not _is_environment(env):
-        raise ValueError("env must map variable names to strings")
-    if any("\0" in text for text in (command, *(env or {}).values())):
-        raise ValueError("command and env cannot hold NUL characters")
-    return ShellPayload(command, stdin or "", env or {}, user)
 
 
 async def run_shell(context: Context, payload: bytes) -> bytes:
@@ -93,9 +50,3 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
     if end.status != 0:
         raise PlainFailure(end.describe())
     return end.result()
-
-
-def _is_environment(value: Any) -> bool:
-    return isinstance(value, dict) and all(
-        name and "=" not in name and "\0" not in name and isinstance(text, str) for name, text in value.items()
-    )
