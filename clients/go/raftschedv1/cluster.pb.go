@@ -274,6 +274,8 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
 	// A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_EJECTED HealthProblemKind = 20
+	// A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_ABSENT HealthProblemKind = 30
 	// Jobs are being retried, or have a dead letter and no success since.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
@@ -300,6 +302,7 @@ var (
 		4:  "HEALTH_PROBLEM_KIND_NO_WORKER",
 		5:  "HEALTH_PROBLEM_KIND_NO_HANDLER",
 		20: "HEALTH_PROBLEM_KIND_WORKER_EJECTED",
+		30: "HEALTH_PROBLEM_KIND_WORKER_ABSENT",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8:  "HEALTH_PROBLEM_KIND_ALERT",
@@ -316,6 +319,7 @@ var (
 		"HEALTH_PROBLEM_KIND_NO_WORKER":             4,
 		"HEALTH_PROBLEM_KIND_NO_HANDLER":            5,
 		"HEALTH_PROBLEM_KIND_WORKER_EJECTED":        20,
+		"HEALTH_PROBLEM_KIND_WORKER_ABSENT":         30,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
 		"HEALTH_PROBLEM_KIND_ALERT":                 8,
@@ -3135,7 +3139,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\x8e\x04\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xb5\x04\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3143,7 +3147,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x1bHEALTH_PROBLEM_KIND_CHANNEL\x10\x03\x12!\n" +
 	"\x1dHEALTH_PROBLEM_KIND_NO_WORKER\x10\x04\x12\"\n" +
 	"\x1eHEALTH_PROBLEM_KIND_NO_HANDLER\x10\x05\x12&\n" +
-	"\"HEALTH_PROBLEM_KIND_WORKER_EJECTED\x10\x14\x12\x1f\n" +
+	"\"HEALTH_PROBLEM_KIND_WORKER_EJECTED\x10\x14\x12%\n" +
+	"!HEALTH_PROBLEM_KIND_WORKER_ABSENT\x10\x1e\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +

@@ -82,6 +82,8 @@ const (
 	ExplainReason_EXPLAIN_REASON_SIGNAL_TOO_LATE ExplainReason = 71
 	// Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_WORKER_EJECTED ExplainReason = 72
+	// A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since 0.6.0.
+	ExplainReason_EXPLAIN_REASON_WORKER_ABSENT ExplainReason = 80
 	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
 	// job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
@@ -154,6 +156,7 @@ var (
 		70: "EXPLAIN_REASON_JOURNAL_WARNING",
 		71: "EXPLAIN_REASON_SIGNAL_TOO_LATE",
 		72: "EXPLAIN_REASON_WORKER_EJECTED",
+		80: "EXPLAIN_REASON_WORKER_ABSENT",
 		40: "EXPLAIN_REASON_NOT_DUE",
 		41: "EXPLAIN_REASON_JITTER",
 		42: "EXPLAIN_REASON_FIRE_BACKLOG",
@@ -208,6 +211,7 @@ var (
 		"EXPLAIN_REASON_JOURNAL_WARNING":       70,
 		"EXPLAIN_REASON_SIGNAL_TOO_LATE":       71,
 		"EXPLAIN_REASON_WORKER_EJECTED":        72,
+		"EXPLAIN_REASON_WORKER_ABSENT":         80,
 		"EXPLAIN_REASON_NOT_DUE":               40,
 		"EXPLAIN_REASON_JITTER":                41,
 		"EXPLAIN_REASON_FIRE_BACKLOG":          42,
@@ -677,7 +681,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\xae\r\n" +
+	"errorClass*\xd0\r\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -710,7 +714,8 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"\x15EXPLAIN_REASON_MERGED\x10'\x12\"\n" +
 	"\x1eEXPLAIN_REASON_JOURNAL_WARNING\x10F\x12\"\n" +
 	"\x1eEXPLAIN_REASON_SIGNAL_TOO_LATE\x10G\x12!\n" +
-	"\x1dEXPLAIN_REASON_WORKER_EJECTED\x10H\x12\x1a\n" +
+	"\x1dEXPLAIN_REASON_WORKER_EJECTED\x10H\x12 \n" +
+	"\x1cEXPLAIN_REASON_WORKER_ABSENT\x10P\x12\x1a\n" +
 	"\x16EXPLAIN_REASON_NOT_DUE\x10(\x12\x19\n" +
 	"\x15EXPLAIN_REASON_JITTER\x10)\x12\x1f\n" +
 	"\x1bEXPLAIN_REASON_FIRE_BACKLOG\x10*\x12\x1e\n" +

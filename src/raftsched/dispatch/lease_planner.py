@@ -8,7 +8,7 @@ executions. While there are more free slots than executions, placement.py decide
 import math
 import sys
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import filterfalse
@@ -234,6 +234,14 @@ class LeasePlanner:
             stream.heard_for_plan = self._plans + 1
             if stream.is_silent:
                 stream.is_silent = False
+                self._update_availability(stream)
+
+    def note_absent(self, sessions: Collection[int]) -> None:
+        """Stops leasing for the streams of sessions that have become absent, until each sends a message."""
+        absent = set(sessions)
+        for stream in self._streams.values():
+            if stream.session in absent:
+                stream.is_silent = True
                 self._update_availability(stream)
 
     def _find_silent(self, now_s: float) -> None:

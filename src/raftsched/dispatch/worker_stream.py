@@ -352,6 +352,7 @@ class WorkerStream:
         open_session = command_pb2.OpenSession(
             worker=hello.worker, queues=hello.queues, ttl_ms=self._settings.session_ttl_ms
         )
+        open_session.claims_starts = hello.claims_starts
         if self._grant is not None:
             open_session.namespace = self._grant.namespace
         async with self._hub.admission:

@@ -17,6 +17,8 @@ _SCALE_BITS = 32
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 # The class of the snooze by which a stopping worker releases an execution whose handler it had to interrupt.
 SHUTDOWN_CLASS = "raftsched.Shutdown"
+# The class of a run that starts at most once, and whose worker died or was cut off for too long.
+OUTCOME_UNKNOWN_CLASS = "raftsched.OutcomeUnknown"
 # The class of the snooze with which an execution waits for its children or a signal.
 WAITING_CLASS = "raftsched.Waiting"
 # The class of the snooze that replaces a failure while a circuit breaker is open.

@@ -468,6 +468,8 @@ class Engine:
             self._listener.cancel_relayed(relayed)
         for session in effects.sessions_ended:
             self._listener.session_ended(session)
+        if effects.sessions_absent:
+            self.rounds.planner.note_absent(effects.sessions_absent)
 
     def _undo_orphan(self, result: Result) -> None:
         """Releases the lease, or closes the session, of a result that nobody waits for.

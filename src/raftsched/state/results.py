@@ -413,6 +413,7 @@ class Effects:
     results: list[tuple[int, Result]] = field(default_factory=list)
     leases_ended: list[LeaseEnded] = field(default_factory=list)
     sessions_ended: list[int] = field(default_factory=list)
+    sessions_absent: list[int] = field(default_factory=list)
     cancels_relayed: list[command_pb2.RelayCancel] = field(default_factory=list)
     # Whether the node must hash its whole state as of this entry; see commands/verify.py.
     verify: bool = False

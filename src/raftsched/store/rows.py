@@ -119,9 +119,10 @@ LEASE_HEAD = struct.Struct(">QHH")
 
 
 # sessions: session -> flags u8, expiry_ms u64, ttl_ms u64, opened_ms u64, ended_ms u64, heartbeat u64,
-#   then worker and queues, each: u16 length, utf-8
+#   grace_ms u64 if the session is absent, then worker and queues, each: u16 length, utf-8
 SESSION = struct.Struct(">BQQQQQ")
-_SESSION_OPEN, _SESSION_DRAINING = 1, 2
+_SESSION_GRACE = struct.Struct(">Q")
+_SESSION_OPEN, _SESSION_DRAINING, _SESSION_CLAIMS_STARTS, _SESSION_ABSENT = 1, 2, 4, 8
 
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
@@ -463,6 +464,19 @@ class SessionRow:
     heartbeat: int = 0
     # Whether the worker has reported that it is draining. Never set at level 1.
     draining: bool = False
+    # Whether the worker claims the starts of runs that start at most once. Never set below level 6.
+    claims_starts: bool = False
+    # Not 0 exactly while the session is *absent*: it has expired, but stays open this much longer for such runs.
+    grace_ms: int = 0
+
+    @property
+    def deadline_ms(self) -> int:
+        """The time at which the session loses leases unless it is renewed."""
+        return self.expiry_ms + self.grace_ms
+
+    @property
+    def served_queues(self) -> tuple[str, ...]:
+        return () if self.grace_ms else self.queues
 
     @property
     def renewed_ms(self) -> int:
@@ -472,23 +486,30 @@ class SessionRow:
     def renewed(self, now_ms: int, heartbeat: int) -> "SessionRow":
         # A fleet sends a thousand heartbeats a second, and `dataclasses.replace` takes twice as long.
         unchanged = self.ttl_ms, self.opened_ms, self.ended_ms, self.worker, self.queues
-        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, max(self.heartbeat, heartbeat), self.draining)
+        heartbeat = max(self.heartbeat, heartbeat)
+        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, heartbeat, self.draining, self.claims_starts)
 
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":
         flags, expiry_ms, ttl_ms, opened_ms, ended_ms, heartbeat = SESSION.unpack_from(value)
         texts = []
-        at = SESSION.size
+        at, grace_ms = SESSION.size, 0
+        if flags & _SESSION_ABSENT:
+            at, (grace_ms,) = at + _SESSION_GRACE.size, _SESSION_GRACE.unpack_from(value, at)
         while at < len(value):
             (size,) = TEXT_LENGTH.unpack_from(value, at)
             texts.append(value[at + 2 : at + 2 + size].decode())
             at += 2 + size
         is_open, draining = bool(flags & _SESSION_OPEN), bool(flags & _SESSION_DRAINING)
-        return cls(is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat, draining)
+        head = is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat, draining
+        return cls(*head, bool(flags & _SESSION_CLAIMS_STARTS), grace_ms)
 
     def pack(self) -> bytes:
         flags = self.open * _SESSION_OPEN | self.draining * _SESSION_DRAINING
+        flags |= self.claims_starts * _SESSION_CLAIMS_STARTS | bool(self.grace_ms) * _SESSION_ABSENT
         head = SESSION.pack(flags, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
+        if self.grace_ms:
+            head += _SESSION_GRACE.pack(self.grace_ms)
         return head + pack_text(self.worker) + b"".join(map(pack_text, self.queues))
 
 

@@ -97,7 +97,7 @@ class WorkerSession:
     async def open(self) -> None:
         worker = self._worker
         hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.hello_names)
-        hello.accepts_large_payloads = True
+        hello.accepts_large_payloads = hello.claims_starts = True
         check_hello(hello)
         self._node.core.skips_deferred_work = True
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
@@ -112,6 +112,7 @@ class WorkerSession:
             on_flush=lambda: None,
             counts=ResultCounts(),
             calls=self._calls,
+            stop_on_lapse=False,
         )
         self._forwarders = asyncio.create_task(self._forward_to_node()), asyncio.create_task(self._forward_to_worker())
 

@@ -73,6 +73,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_WORKER': 'Executions are waiting in a queue that is not paused, but that no worker serves.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_HANDLER': 'Executions wait for a handler that no worker of their queue has.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_EJECTED': 'A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_ABSENT': 'A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_FAILING': 'Jobs are being retried, or have a dead letter and no success since.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_DEAD_LETTERS': 'Executions have failed permanently.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALERT': 'A rule has open alerts.',

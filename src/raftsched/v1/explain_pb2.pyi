@@ -41,6 +41,7 @@ class ExplainReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EXPLAIN_REASON_JOURNAL_WARNING: _ClassVar[ExplainReason]
     EXPLAIN_REASON_SIGNAL_TOO_LATE: _ClassVar[ExplainReason]
     EXPLAIN_REASON_WORKER_EJECTED: _ClassVar[ExplainReason]
+    EXPLAIN_REASON_WORKER_ABSENT: _ClassVar[ExplainReason]
     EXPLAIN_REASON_NOT_DUE: _ClassVar[ExplainReason]
     EXPLAIN_REASON_JITTER: _ClassVar[ExplainReason]
     EXPLAIN_REASON_FIRE_BACKLOG: _ClassVar[ExplainReason]
@@ -93,6 +94,7 @@ EXPLAIN_REASON_MERGED: ExplainReason
 EXPLAIN_REASON_JOURNAL_WARNING: ExplainReason
 EXPLAIN_REASON_SIGNAL_TOO_LATE: ExplainReason
 EXPLAIN_REASON_WORKER_EJECTED: ExplainReason
+EXPLAIN_REASON_WORKER_ABSENT: ExplainReason
 EXPLAIN_REASON_NOT_DUE: ExplainReason
 EXPLAIN_REASON_JITTER: ExplainReason
 EXPLAIN_REASON_FIRE_BACKLOG: ExplainReason

@@ -39,6 +39,7 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_JOURNAL_WARNING': 'Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_SIGNAL_TOO_LATE': 'Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it. Since 0.5.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WORKER_EJECTED': 'Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_WORKER_ABSENT': 'A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since 0.6.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NOT_DUE': 'The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the job is not due yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_JITTER': "The scheduled time has come, but the job's jitter delays it.",
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_FIRE_BACKLOG': 'The job is due, and the cluster has not fired it yet.',

@@ -374,5 +374,6 @@ def _worker(worker: WorkerRecord) -> cluster_pb2.Worker:
         leased=worker.leased,
         draining=worker.row.draining,
         ejected_handlers=worker.ejected_handlers,
-        expire_time=timestamp(worker.row.expiry_ms),
+        expire_time=timestamp(worker.row.deadline_ms),
+        absent_since=timestamp(worker.row.renewed_ms) if worker.row.grace_ms else None,
     )

@@ -85,6 +85,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         if (
             (level < levels.DEDUP_WHILE_UNFINISHED and any(claim.keep_while_unfinished for claim in claims))
             or (level < levels.START_RECORDS and any(claim.records_start for claim in claims))
+            or (level < levels.AT_MOST_ONCE and any(claim.starts_attempt for claim in claims))
             or (level < levels.KEY_PUTS_AND_READS and any(claim.read_only for claim in claims))
             or (level < levels.KEY_PUTS_AND_READS and any(one.HasField("put") for one in completions))
         ):
@@ -105,7 +106,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         if (refusal := self._gate.core.refusal_of_work()) is None or not disk_refusal.is_suspension(refusal):
             return await self._submit(command, context)
         change = command.change_keys
-        passes = [claim.read_only or claim.records_start for claim in change.claims]
+        passes = [claim.read_only or claim.records_start or claim.starts_attempt for claim in change.claims]
         rest = command_pb2.ChangeKeys(completions=change.completions, claims=compress(change.claims, passes))
         passes = [True] * len(change.completions) + passes
         results = iter(await self._submit(command_pb2.Command(change_keys=rest), context) if any(passes) else ())
@@ -143,6 +144,12 @@ def _claim_command(
 ) -> command_pb2.ClaimKey:
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
+    if request.starts_attempt:
+        levels.require(levels.AT_MOST_ONCE, level, field="starts_attempt")
+        _refuse_other_fields(request, "starts_attempt", ("namespace", "execution_id", "token"))
+        validate.check_id(execution, "execution_id")
+        validate.check_id(token, "token")
+        return make(namespace=namespace, execution=execution, token=token, starts_attempt=True)
     _check_key(key)
     if request.read_only:
         levels.require(levels.KEY_PUTS_AND_READS, level, field="read_only")

@@ -67,6 +67,15 @@ def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Expl
     state = "running on" if row.status == ExecutionState.RUNNING else "leased to"
     duration = rough_duration(ctx.now_ms - (row.started_ms or row.leased_ms))
     summary = f"{subject} has been {state} the worker {record.worker} for {duration}, in attempt {row.attempt}"
+    if (session := ctx.machine.sessions.get(row.session)) is not None and session.grace_ms:
+        until_ms = session.expiry_ms + ctx.profile(row.profile).at_most_once_grace_ms
+        return make_explanation(
+            "WORKER_ABSENT",
+            f"{summary}, but that worker has been silent since {ctx.at(session.renewed_ms)}",
+            f"bring the worker back; otherwise the run becomes a dead letter on {ctx.ahead(until_ms)}",
+            "queue workers",
+            until_ms=until_ms,
+        )
     if row.cancel_requested:
         return make_explanation(
             "RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop"

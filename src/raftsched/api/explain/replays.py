@@ -8,6 +8,7 @@ letter that later work has superseded should not be.
 from raftsched.api.explain.context import ExplainContext
 from raftsched.api.explain.journals import flow_advice
 from raftsched.model import levels
+from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
 from raftsched.state.queries.jobs import waiting_job_of_key
@@ -45,6 +46,9 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord, error_class
         return remedy, f"dead-letter discard {record.id}"
     if record.superseded_reason:
         return f"{record.superseded_reason}; discard it", f"dead-letter discard {record.id}"
+    if error_class == OUTCOME_UNKNOWN_CLASS:
+        remedy = f"find out on the worker {record.worker} whether the work was done; then discard it, or else replay it"
+        return remedy, ctx.details_command(row.job, record.id)
     if advice := flow_advice(ctx, record, error_class):
         return advice
     remedy, command = _replay_advice(ctx, record)

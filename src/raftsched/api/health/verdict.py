@@ -14,7 +14,7 @@ from raftsched.api.health.nodes import node_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
-from raftsched.api.health.workers import without_workers_faults, worker_problems
+from raftsched.api.health.workers import absence_problems, without_workers_faults, worker_problems
 from raftsched.api.ports import Core
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
@@ -109,6 +109,7 @@ class HealthChecker:
             unregistered, has_unread_reports = schedule_problems(view)
             problems = [
                 *alerting.channel_problems(view),
+                *absence_problems(view, machine),
                 *worker_problems(view, ejected),
                 *failing_problems(view, failing),
                 *unserved,

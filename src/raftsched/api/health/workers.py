@@ -1,11 +1,13 @@
-"""Finds the health problems about ejected workers, and the failures that those workers explain."""
+"""Finds the health problems about absent and ejected workers, and the failures that ejected workers explain."""
 
 from collections.abc import Sequence
 
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.explain.ejections import REMEDY
 from raftsched.api.health.problems import first_few, problem
-from raftsched.model.phrases import sentence
+from raftsched.model.phrases import counted, sentence
+from raftsched.state.machine import Machine
+from raftsched.state.queries.cluster import WorkerRecord, get_worker
 from raftsched.state.queries.ejections import EjectedWorker
 from raftsched.state.queries.failing import Failing, FailingJob
 from raftsched.state.queries.jobs import get_profile
@@ -13,6 +15,25 @@ from raftsched.store import rows
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
 from raftsched.v1.cluster_pb2 import HealthProblem
+
+
+def absence_problems(view: View, machine: Machine) -> list[HealthProblem]:
+    # The core thread changes the sessions, so they are copied in one step.
+    sessions = [session for session, row in list(machine.sessions.items()) if row.grace_ms]
+    absent = [worker for session in sessions if (worker := get_worker(view, session)) and worker.row.grace_ms]
+    return first_few(absent, _describe_absent, "absent workers", "queue workers")
+
+
+def _describe_absent(worker: WorkerRecord) -> HealthProblem:
+    runs = counted(worker.leased, "run") if worker.leased else "a run"
+    return problem(
+        "WORKER_ABSENT",
+        f"The worker {worker.row.worker} is silent, and may still be working on {runs} that must not start twice.",
+        "Bring the worker back within the grace time. Otherwise the outcome stays unknown.",
+        "queue workers",
+        since_ms=worker.row.renewed_ms,
+        worker=worker.row.worker,
+    )
 
 
 def worker_problems(view: View, ejected: Sequence[EjectedWorker]) -> list[HealthProblem]:

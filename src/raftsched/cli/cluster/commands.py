@@ -31,6 +31,7 @@ from raftsched.client import (
     NodeTooOld,
     SyncClient,
     Verdict,
+    WorkerStatus,
 )
 from raftsched.client.errors import RaftschedError
 
@@ -219,7 +220,7 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
             (
                 (
                     one.session,
-                    one.name + (" (draining)" if one.draining else " (ejected)" if one.ejected_handlers else ""),
+                    one.name + _worker_remark(one),
                     one.queues,
                     one.leased,
                     _until(one.expire_time, clock),
@@ -292,6 +293,11 @@ def _role(own: ClusterStatus) -> str:
         return "leader"
     is_learner = any(node.id == own.node and node.role == NodeRole.LEARNER for node in own.nodes)
     return "learner" if is_learner else "follower"
+
+
+def _worker_remark(worker: WorkerStatus) -> str:
+    states = {"absent": worker.absent_since, "draining": worker.draining, "ejected": worker.ejected_handlers}
+    return next((f" ({state})" for state, holds in states.items() if holds), "")
 
 
 def _until(moment: datetime | None, clock: datetime | None) -> str | None:

@@ -8,7 +8,7 @@ from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.parsing.names import QUEUE
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import duration_ms, print_facts, print_json, shortened
+from raftsched.cli.printing.output import duration_ms, local_time, print_facts, print_json, shortened
 from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Queue, WorkerStatus
@@ -140,6 +140,8 @@ def _worker_row(worker: WorkerStatus) -> tuple[Any, ...]:
     state, handlers = "draining" if worker.draining else "serving", shortened(", ".join(worker.handlers)) or "any"
     if worker.ejected_handlers and not worker.draining:
         state = f"ejected for {shortened(', '.join(worker.ejected_handlers))}"
+    if worker.absent_since:
+        state = f"absent since {local_time(worker.absent_since)}"
     return worker.session, worker.name, state, worker.leased, worker.queues, handlers
 
 

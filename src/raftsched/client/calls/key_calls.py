@@ -58,6 +58,9 @@ class KeyCalls(ClientPart):
             request.records_start = True
         if keep is not None:
             set_duration(request.keep, keep, "keep")
+        return await self._claim(request)
+
+    async def _claim(self, request: dedup_pb2.ClaimRequest) -> KeyClaim:
         response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)
         self._index = max(self._index, response.index)
         return _claim_value(response.SerializeToString())

@@ -35,6 +35,8 @@ class ExplainReason(StrEnum):
       it. Since 0.5.0.
     * WORKER_EJECTED: Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since
       0.6.0.
+    * WORKER_ABSENT: A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since
+      0.6.0.
     * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one
       means that the job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
@@ -85,6 +87,7 @@ class ExplainReason(StrEnum):
     JOURNAL_WARNING = "JOURNAL_WARNING"
     SIGNAL_TOO_LATE = "SIGNAL_TOO_LATE"
     WORKER_EJECTED = "WORKER_EJECTED"
+    WORKER_ABSENT = "WORKER_ABSENT"
     NOT_DUE = "NOT_DUE"
     JITTER = "JITTER"
     FIRE_BACKLOG = "FIRE_BACKLOG"

@@ -25,6 +25,7 @@ class HealthProblemKind(StrEnum):
     * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
     * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
     * WORKER_EJECTED: A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
+    * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
@@ -44,6 +45,7 @@ class HealthProblemKind(StrEnum):
     NO_WORKER = "NO_WORKER"
     NO_HANDLER = "NO_HANDLER"
     WORKER_EJECTED = "WORKER_EJECTED"
+    WORKER_ABSENT = "WORKER_ABSENT"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"

@@ -7,10 +7,12 @@ lease that they omit.
 """
 
 import logging
+import math
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Protocol
 
+from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -42,6 +44,14 @@ class ResultSink(Protocol):
     def is_backed_up(self) -> bool: ...
 
 
+class LeaseOwner(Protocol):
+    """The session of a lease block. `Session` implements it, and documents the methods."""
+
+    def stop_by_s(self, grace_ms: int, /) -> float: ...
+
+    def lose_lease(self, block: "HeldLeaseBlock", index: int, /) -> None: ...
+
+
 class HeldLeaseBlock(LeaseBlock):
     """A lease block of executions that this worker has leased. They start in order, and finish in any order.
 
@@ -61,6 +71,7 @@ class HeldLeaseBlock(LeaseBlock):
         *,
         handlers: Mapping[int, Handler],
         ack_buffer: ResultSink,
+        session: LeaseOwner,
         received_ms: int,
         received_s: float,
         calls: HandlerCalls | None = None,
@@ -70,7 +81,15 @@ class HeldLeaseBlock(LeaseBlock):
         # `handlers[i]` runs the executions whose job settings are `settings[i]`.
         self.handlers = handlers
         self.ack_buffer = ack_buffer
+        self.session = session
         self.calls = calls
+        # Whether any execution starts at most once, and the indexes of those whose start the cluster has confirmed.
+        self.has_at_most_once = any(one.at_most_once_grace_ms for one in self.settings.values())
+        self.claimed: set[int] = set()
+        # The ids of the executions that need a call to the cluster before their handler: a claim, or their journal.
+        self.with_prelude = self.journaled
+        if self.has_at_most_once:
+            self.with_prelude |= {one for index, one in enumerate(self.ids) if self.grace_ms(index)}
         # When the lease block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
         # The index of the next execution for `RunnerPool` to take. Each lower index has started, was dropped, or is
@@ -97,6 +116,14 @@ class HeldLeaseBlock(LeaseBlock):
     def handler(self, index: int) -> Handler:
         return self.handlers[self.settings_indexes[index] if self.settings_indexes else 0]
 
+    def grace_ms(self, index: int) -> int:
+        """Returns the grace time of an execution that starts at most once, and 0 for any other."""
+        return self.settings_of(index).at_most_once_grace_ms
+
+    def stop_by_s(self, index: int) -> float:
+        """Returns when the execution's handler must stop, unless the session is renewed first."""
+        return self.session.stop_by_s(self.grace_ms(index))
+
     def is_strict(self, index: int, /) -> bool:
         return self.handler(index).is_strict
 
@@ -109,6 +136,12 @@ class HeldLeaseBlock(LeaseBlock):
         if note is not None:
             note.token, note.execution_id = self.token, self.ids[index]
             self.ack_buffer.add_note(note, precedes_failure=precedes_failure)
+
+
+def stop_by_s(context: Context) -> float:
+    """Returns the `time.monotonic()` by which a handler must stop unless its session is renewed, or infinity."""
+    block, index = context.location
+    return block.stop_by_s(index) if isinstance(block, HeldLeaseBlock) else math.inf
 
 
 class LeaseTable:
@@ -125,6 +158,11 @@ class LeaseTable:
     def tokens(self) -> list[int]:
         """Returns the fencing tokens to list in a heartbeat."""
         return list(self._blocks)
+
+    def longest_grace_ms(self) -> int:
+        """Returns the longest grace time among the lease blocks, or 0 if none of their jobs starts at most once."""
+        kinds = (one for blocks in self._blocks.values() for block in blocks for one in block.settings.values())
+        return max((one.at_most_once_grace_ms for one in kinds), default=0)
 
     def ids_under(self, token: int) -> set[int]:
         """Returns the ids of all executions in the lease blocks that the table still has under this token."""

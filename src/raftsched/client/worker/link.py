@@ -206,7 +206,7 @@ class Link:
         if self.session is not None and self.pool.running:
             # An early heartbeat shows operators immediately that this worker is draining.
             self._send_heartbeat(self.session)
-        idle = asyncio.create_task(self.pool.wait_idle())
+        idle = asyncio.create_task(self._wait_finished())
         grace_over = asyncio.create_task(grace)
         try:
             await asyncio.wait((idle, grace_over), return_when=asyncio.FIRST_COMPLETED)
@@ -226,6 +226,11 @@ class Link:
             await self.pool.close()
         if self.session is not None:
             await self._say_goodbye(self.session)
+
+    async def _wait_finished(self) -> None:
+        await self.pool.wait_idle()
+        if self.session is not None:
+            await self.session.wait_reported()
 
     async def close(self) -> None:
         """Closes all streams and cancels all handlers immediately. Unconfirmed results are discarded."""
@@ -260,6 +265,7 @@ class Link:
             uses_exchanges=True,
             accepts_large_payloads=True,
             uses_fragments=True,
+            claims_starts=True,
             slot_pool=pool if self._has_slot_pool else None,
         )
 

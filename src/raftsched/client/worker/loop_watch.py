@@ -93,7 +93,9 @@ class LoopWatch:
             extra={"session": session.id},
         )
         while not responded.wait(_CHECK_INTERVAL_S) and not self._closed.is_set():
-            pass
+            if session.stop_on_lapse:
+                # The grace time of a run that starts at most once may have passed by now.
+                self._pool.stop_off_loop_handlers(StopReason.LEASE_LOST)
 
     def _format_loop_stack(self) -> str:
         """Returns the innermost frames of the event loop's thread as text, without those that call the handler."""

@@ -11,7 +11,7 @@ import multiprocessing.connection
 import signal
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from functools import cached_property
 from multiprocessing import resource_tracker
 from multiprocessing.process import BaseProcess
@@ -58,6 +58,8 @@ _MAX_START_S = 300.0
 _HOOKS = "<hooks>"
 # Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
+
+_Claim = Callable[[], Coroutine[Any, Any, None]]
 
 
 def imports_parents_main() -> bool:
@@ -116,8 +118,13 @@ class HandlerProcesses:
         """Whether another handler may start."""
         return len(self._busy) < self._limit
 
-    async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
-        """Runs the handler, and returns its encoded result. Raises TracedFailure or HandlerProcessEnded."""
+    async def run(
+        self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = (), claim: _Claim | None = None
+    ) -> bytes:
+        """Runs the handler, and returns its encoded result. Raises TracedFailure or HandlerProcessEnded.
+
+        `claim` is awaited once the process is ready to call the handler.
+        """
         if system.IS_WINDOWS:
             # The worker refuses to start with such a handler, so this one was registered later.
             raise PlainFailure(f"a handler with process=True {system.NEEDS_POSIX}")
@@ -126,7 +133,7 @@ class HandlerProcesses:
         )
         self._busy[context], began_s = child, time.monotonic()
         try:
-            outcome = await self._threads.run(child.call, function, context, hooks)
+            outcome = await self._threads.run(child.call, function, context, hooks, claim)
         except BaseException:
             child.kill()
             raise
@@ -196,7 +203,9 @@ class _Child:
         self._preparing: str | None = None
         self._preparing_since_s = 0.0
 
-    def call(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...]) -> Outcome | None:
+    def call(
+        self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...], claim: _Claim | None
+    ) -> Outcome | None:
         """Runs the handler. Returns None instead if the process's start has used too much of the run timeout."""
         began_s = time.monotonic()
         connection = self._start()
@@ -213,6 +222,8 @@ class _Child:
                     return failure
                 if self._preparing is not None or time.monotonic() - began_s > timeout_s * _TOLERATED_START_SHARE:
                     return None
+            if claim is not None:
+                block.require_calls().wait(claim())
             trace, is_strict = tracing.hand_over(), block.is_strict(index)
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, trace, is_strict))
             while not isinstance(message := self._receive(connection), Outcome):

@@ -21,10 +21,10 @@ from functools import cache, partial
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.draining import Draining
-from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
+from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry
-from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
+from raftsched.client.worker.failures import FailureReporter, shutdown_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldLeaseBlock, Released
 from raftsched.client.worker.logs import current_execution
@@ -32,6 +32,7 @@ from raftsched.client.worker.pool_listener import PoolListener
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.stacks import awaiting_frames
+from raftsched.client.worker.start_claims import claim_start
 from raftsched.client.worker.threads import Call, DaemonThreads
 from raftsched.client.worker.time_slices import Sliced, TimeSlices
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, HandlerWatchdog, Runner
@@ -142,7 +143,7 @@ class RunnerPool:
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
         self._watchdog = HandlerWatchdog(
-            self._runners, concurrency, listener, self._time_out, self.now_s, stuck_after_s
+            self._runners, concurrency, listener, self._fail_running, self.now_s, stuck_after_s
         )
         # The `contextvars` context as it was when the pool was created. Each runner and each call in a thread starts
         # from a copy of it.
@@ -280,11 +281,13 @@ class RunnerPool:
         self._draining.set()
         self._processes.announce_drain()
 
-    def stop_all(self, reason: StopReason) -> Released:
+    def stop_all(self, reason: StopReason, *, spares_at_most_once: bool = False) -> Released:
         """Stops every running handler. Returns the executions stopped by this call or by `stop_off_loop_handlers`."""
         stopped, self._stopped_off_loop = self._stopped_off_loop, []
         for runner in self._runners:
-            if runner.current is not None and self._stop(runner, runner.current, reason):
+            if runner.current is None or (spares_at_most_once and runner.block.grace_ms(runner.index)):
+                continue
+            if self._stop(runner, runner.current, reason):
                 stopped.append((runner.block, [runner.index]))
         return stopped
 
@@ -299,13 +302,16 @@ class RunnerPool:
     def stop_off_loop_handlers(self, reason: StopReason) -> None:
         """Stops the handlers that run in threads and processes, on behalf of a blocked event loop.
 
-        Any thread may call this. The event loop must call `stop_all` once it is unblocked.
+        It spares runs that start at most once, until their grace time has passed. Any thread may call this. The event
+        loop must call `stop_all` once it is unblocked.
         """
         for runner in tuple(self._runners):
             context = runner.current
             if context is None or context.stop_reason is not None or runner.mode in (ASYNC, INLINE):
                 continue
             stopped = (runner.block, [runner.index])
+            if runner.block.grace_ms(runner.index) and self.now_s() < runner.block.stop_by_s(runner.index):
+                continue
             if runner.current is context:
                 runner.stopped_s = self.now_s()
                 context.mark_stopped(reason)
@@ -492,7 +498,7 @@ class RunnerPool:
                         nullcontext() if tracing.spans is None else tracing.spans.attempt(block.single(index)),
                     ):
                         returned: object = await self._call_and_conclude(handler, context)
-                elif block.journaled and block.ids[index] in block.journaled:
+                elif block.with_prelude and block.ids[index] in block.with_prelude:
                     returned = await self._call(handler, context)
                 elif mode is ASYNC:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
@@ -579,7 +585,7 @@ class RunnerPool:
         handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
         if handler.mode is not THREAD or tracing.spans is not None or self._has_sentry:
             return None
-        if block.journaled and block.ids[index] in block.journaled:
+        if block.with_prelude and block.ids[index] in block.with_prelude:
             return None
         result = b"" if returned is None else encode_result(returned, max_bytes=done.max_result_bytes)
         done_block = runner.block
@@ -623,9 +629,14 @@ class RunnerPool:
         return result
 
     async def _call(self, handler: Handler, context: Context) -> object:
+        block, index = context.location
+        assert isinstance(block, HeldLeaseBlock)
+        claim = partial(claim_start, block, index, context) if block.grace_ms(index) else None
         if handler.mode is Mode.PROCESS:
-            return await self._processes.run(handler.function, context, handler.process_hooks)
+            return await self._processes.run(handler.function, context, handler.process_hooks, claim)
         await context.begin_run()
+        if claim is not None:
+            await claim()
         if handler.mode is Mode.THREAD:
             return await self._threads.run(handler.function, context, context.payload)
         returned = handler.function(context, context.payload)
@@ -652,13 +663,13 @@ class RunnerPool:
         block, report = runner.block, shutdown_report(context.suspension or error)
         block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), report)
 
-    def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
+    def _fail_running(self, runner: Runner, context: Context, report: Report, reason: StopReason) -> None:
         block, index = runner.block, runner.index
         block.ack_buffer.stopping.add(block.token, block.ids[index], is_awaited=False)
-        # The cluster enforces the timeout too, in case this report does not reach it in time.
+        # The cluster enforces the time limit too, in case this report does not reach it in time.
         _send_notes(runner, context, precedes_failure=True)
-        block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
-        self._stop(runner, context, StopReason.RUN_TIMEOUT)
+        block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), report)
+        self._stop(runner, context, reason)
 
 
 async def _concluded(context: Context, error: BaseException | None) -> BaseException | None:

@@ -6,7 +6,9 @@ its leases expire with it, so the worker must stop its handlers before the clust
 """
 
 import asyncio
+import contextlib
 import logging
+import math
 import time
 from collections.abc import Callable, Sequence
 
@@ -14,9 +16,9 @@ from raftsched import system
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCounts, Route
-from raftsched.client.worker.failures import timeout_report
+from raftsched.client.worker.failures import LAPSE_REPORT, timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
-from raftsched.client.worker.leases import HeldLeaseBlock, LeaseTable, release_messages
+from raftsched.client.worker.leases import HeldLeaseBlock, LeaseTable, Released, release_messages
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2
@@ -57,7 +59,7 @@ class Session:
     stops its handlers and takes no leases, but keeps sending heartbeats and finished results. A lapsed session becomes
     live again if a heartbeat is acknowledged. `end` is final, and is called when the session is *lost*: the cluster no
     longer knows it, or the worker switches to another cluster. Without `stop_on_lapse`, running handlers and their
-    leases outlast a lapse.
+    leases outlast a lapse. Runs that start at most once always do, each for its grace time.
 
     Only the event loop changes a session. The `LoopWatch` thread reads `lapsed` and the times. All points in time,
     including `opened_s` (when the Hello was sent), come from the monotonic clock.
@@ -65,7 +67,7 @@ class Session:
     Invariant: `renewed_s` is when a renewal was sent, not when it was acknowledged. The cluster starts the TTL later
     than that, so `stop_at_s` comes before the expiry on the cluster.
 
-    Invariant: no handler starts while `lapsed` is set.
+    Invariant: no handler starts while `lapsed` is set, unless the cluster has just confirmed the claim of its start.
     """
 
     def __init__(
@@ -133,6 +135,10 @@ class Session:
         """The time at which handlers must stop, unless the session is renewed first."""
         return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_FRACTION, _MAX_MARGIN_S)
 
+    def stop_by_s(self, grace_ms: int) -> float:
+        """Returns when a handler with this grace time must stop, unless the session is renewed first."""
+        return max(self.stop_at_s, self.renewed_s + grace_ms / 1000) if self.stop_on_lapse else math.inf
+
     @property
     def at_risk_from_s(self) -> float:
         """The time after which unresponsive streams are reconnected, in order to save the session."""
@@ -199,6 +205,7 @@ class Session:
         """Stops all handlers, because the session may expire before it is renewed. Finished results are still sent.
 
         The next heartbeat omits the leases of the stopped executions, so the cluster leases them to other workers.
+        Runs that start at most once continue, until the watchdog stops them.
         Without `stop_on_lapse`, it only releases the unstarted executions. Omitting them would not do, because they may
         share their fencing token with a running one.
         """
@@ -207,19 +214,22 @@ class Session:
         self.lapsed = True
         fields = {"session": self.id}
         if self.stop_on_lapse:
-            logger.error("session %d cannot be renewed: stopping its handlers", self.id, extra=fields)
-            self._stop_everything()
+            spared = ", except those that start at most once" if self._leases.longest_grace_ms() else ""
+            logger.error("session %d cannot be renewed: stopping its handlers%s", self.id, spared, extra=fields)
+            unstarted = self._pool.drop_unstarted()
+            stopped = self._pool.stop_all(StopReason.LEASE_LOST, spares_at_most_once=True)
+            self._abandon(*self._hand_back(unstarted, stopped))
         else:
             logger.warning("session %d cannot be renewed: only its running handlers continue", self.id, extra=fields)
             self.release_unstarted()
 
     def end(self) -> None:
         """Stops all handlers and discards all unconfirmed results, because the session is lost."""
-        self._stop_everything()
+        self._abandon(self._pool.drop_unstarted(), self._pool.stop_all(StopReason.LEASE_LOST))
         self._unconfirmed_releases.clear()
         forgotten = self.ack_buffer.close()
         if forgotten:
-            logger.warning("%d results were not confirmed: these executions run again", forgotten)
+            logger.warning("%d results were not confirmed: these executions count as lost", forgotten)
 
     def take(
         self, batch: worker_pb2.LeaseBatch, stream_settings: Sequence[worker_pb2.JobKind] = ()
@@ -244,6 +254,7 @@ class Session:
             settings=settings,
             handlers=dict(zip(settings, handlers, strict=True)),
             ack_buffer=self.ack_buffer,
+            session=self,
             received_ms=int(time.time() * 1000),
             received_s=self._pool.now_s(),
             calls=self._calls,
@@ -271,11 +282,23 @@ class Session:
     def release_unstarted(self) -> int:
         """Releases all executions that have not started, and returns their number."""
         released = self._pool.drop_unstarted()
-        for block, indexes in released:
-            self._leases.resolve(block, len(indexes))
-        for message in release_messages(released):
-            self._send_release(message)
+        self._release_all(released)
         return sum(len(indexes) for _, indexes in released)
+
+    def lose_lease(self, block: HeldLeaseBlock, index: int) -> None:
+        """Stops and forgets a running execution, because the cluster has said that its lease is over."""
+        if self._pool.stop(block, index, StopReason.LEASE_LOST):
+            self._leases.resolve(block, 1)
+
+    async def wait_reported(self) -> None:
+        """Waits for the confirmation of outcomes, for as long as one of a run that starts at most once can matter.
+
+        Any other outcome is lost without harm, because its execution runs again.
+        """
+        if grace_ms := self._leases.longest_grace_ms():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.renewed_s + self._ttl_s + grace_ms / 1000 - time.monotonic()):
+                    await self.ack_buffer.wait_confirmed()
 
     def cancel(self, route: Route, cancel: worker_pb2.CancelExecution) -> None:
         """Handles a CancelExecution message. An execution that has not started is always dropped, and never runs here.
@@ -376,8 +399,29 @@ class Session:
         if len(self._cancelled_early) > _MAX_EARLY_CANCELS:
             del self._cancelled_early[next(iter(self._cancelled_early))]
 
-    def _stop_everything(self) -> None:
-        unstarted, stopped = self._pool.drop_unstarted(), self._pool.stop_all(StopReason.LEASE_LOST)
+    def _release_all(self, unstarted: Released) -> None:
+        for block, indexes in unstarted:
+            self._leases.resolve(block, len(indexes))
+        for message in release_messages(unstarted):
+            self._send_release(message)
+
+    def _hand_back(self, unstarted: Released, stopped: Released) -> tuple[Released, Released]:
+        """Returns those of the executions that a heartbeat can give up, and reports the others (rule W54).
+
+        A heartbeat can only omit a whole lease block, which a run that starts at most once prevents.
+        """
+        self._release_all([one for one in unstarted if one[0].has_at_most_once])
+        for block, indexes in stopped:
+            for index in indexes if block.has_at_most_once else ():
+                now_ms = int(time.time() * 1000)
+                self.ack_buffer.failed(block, block.ids[index], block.received_ms, now_ms, LAPSE_REPORT)
+        return (
+            [one for one in unstarted if not one[0].has_at_most_once],
+            [one for one in stopped if not one[0].has_at_most_once],
+        )
+
+    def _abandon(self, unstarted: Released, stopped: Released) -> None:
+        """Forgets executions without a report."""
         self._has_abandoned |= bool(stopped)
         for block, indexes in (*unstarted, *stopped):
             self._leases.resolve(block, len(indexes))

@@ -1,14 +1,16 @@
 """The watchdog for running handlers, which `RunnerPool` starts whenever it has work.
 
 A timer on the event loop checks every running handler. It sends the handler's progress reports, has the cluster record
-long attempts as started (RUNNING), enforces run timeouts, and detects *stuck* handlers, which keep running after they
-were stopped.
+long attempts as started (RUNNING), enforces run timeouts and grace times, and detects *stuck* handlers, which keep
+running after they were stopped.
 """
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from raftsched.client.context import Context, StopReason
+from raftsched.client.messages.failure_reports import Report
+from raftsched.client.worker.failures import outage_report, timeout_report
 from raftsched.client.worker.handlers import Mode
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.logs import logger
@@ -56,8 +58,8 @@ class Runner:
 class HandlerWatchdog:
     """Checks `runners` periodically, from a call of `start` until no runner is left. Only the event loop uses it.
 
-    `runners` is the pool's live set. `time_out` is called for each handler that exceeds its run timeout, with that
-    timeout in milliseconds. `now_s` is the pool's monotonic clock.
+    `runners` is the pool's live set. `fail` is called for each handler that exceeds its run timeout or its grace time,
+    and must stop it for the given reason. `now_s` is the pool's monotonic clock.
     """
 
     def __init__(
@@ -65,7 +67,7 @@ class HandlerWatchdog:
         runners: Collection[Runner],
         concurrency: int,
         listener: PoolListener,
-        time_out: Callable[[Runner, Context, int], None],
+        fail: Callable[[Runner, Context, Report, StopReason], None],
         now_s: Callable[[], float],
         stuck_after_s: float,
     ) -> None:
@@ -74,7 +76,7 @@ class HandlerWatchdog:
         # The pool keeps this equal to its own concurrency. It is 0 while the worker is paused.
         self.concurrency = concurrency
         self._listener = listener
-        self._time_out = time_out
+        self._fail = fail
         self._now_s = now_s
         # The timer of the next check; None while the watchdog is idle.
         self._timer: asyncio.TimerHandle | None = None
@@ -110,12 +112,17 @@ class HandlerWatchdog:
             if runner.observed is not context:
                 runner.observed, runner.observed_s, runner.reported = context, now_s, False
             long = now_s - runner.observed_s >= self._listener.started_after_s
-            if long and not runner.reported and len(started) < _MAX_STARTED_PER_CHECK:
+            grace_ms = runner.block.grace_ms(runner.index) if runner.block.has_at_most_once else 0
+            # The cluster would take a Started report for the claim.
+            awaits_claim = grace_ms and runner.index not in runner.block.claimed
+            if long and not (runner.reported or awaits_claim) and len(started) < _MAX_STARTED_PER_CHECK:
                 runner.reported = True
                 started.append(Running(runner.block, runner.index, context.started_ms))
             timeout_ms = runner.block.settings_of(runner.index).run_timeout_ms
             if timeout_ms and now_s >= runner.block.received_s + timeout_ms / 1000:
-                self._time_out(runner, context, timeout_ms)
+                self._fail(runner, context, timeout_report(timeout_ms), StopReason.RUN_TIMEOUT)
+            elif grace_ms and now_s >= runner.block.stop_by_s(runner.index):
+                self._fail(runner, context, outage_report(grace_ms), StopReason.LEASE_LOST)
         if started:
             self._listener.report_started(started)
         if stuck:

@@ -17,6 +17,7 @@ const PAGES = {
   CHANNEL: "alerts",
   NO_WORKER: "queues",
   NO_HANDLER: "queues",
+  WORKER_ABSENT: "workers",
   WORKER_EJECTED: "workers",
   FAILING: "failures",
   DEAD_LETTERS: "failures",

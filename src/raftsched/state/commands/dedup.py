@@ -9,6 +9,9 @@ execution may still run, also as a replay.
 A claim with `records_start` completes its key at once, so no later lease can take the key over. Such a *start record*
 does not expire until its execution has ended.
 
+A claim with `starts_attempt` is the start record of a job with `at_most_once`. It needs no key, because it is stored as
+the execution's state RUNNING (rules/executions/at_most_once.py).
+
 A completion with `put` and a claim with `read_only` need no lease. A put replaces the key's result and expiry, but
 keeps its owner, so that the owner's completion still succeeds, and changes nothing.
 
@@ -23,6 +26,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.commands.acknowledge import apply_started
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
@@ -47,7 +51,7 @@ class _Changes:
     """Evaluates a batch of claims and completions in memory. Each request sees the effects of the earlier ones.
 
     `row_keys` has the storage key of each request, completions first. `stored` has the rows from before the batch, and
-    `changed` the rows that have yet to be written.
+    `changed` the rows that have yet to be written. `started` has the tokens of the claimed starts, by execution.
     """
 
     def __init__(
@@ -62,11 +66,17 @@ class _Changes:
         self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
         self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
+        self.started: dict[int, int] = {}
 
     def claim(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
         if command.read_only:
             return self._read(command, row_key)
         context, execution, token, keep_ms = self._context, command.execution, command.token, command.keep_ms
+        if command.starts_attempt:
+            if self._tokens.get(execution) != token:
+                raise LeaseOver(execution_id=str(execution))
+            self.started[execution] = token
+            return _granted(token, 0)
         _check_key_and_keep(command.key, keep_ms, "keep")
         if command.records_start and command.keep_while_unfinished:
             raise InvalidField("excludes keep_while_unfinished; set only one of them", field="records_start")
@@ -135,6 +145,15 @@ class _Changes:
     def write_singly(self) -> None:
         for row_key, claim in self.changed.items():
             dedup_rows.write(self._context.writer, row_key, self.stored.get(row_key), claim)
+        self.write_starts()
+
+    def write_starts(self) -> None:
+        if self.started:
+            blocks = [
+                command_pb2.LeasedBlock(token=token, executions=keys.pack_id(one))
+                for one, token in self.started.items()
+            ]
+            apply_started(self._context, command_pb2.Started(blocks=blocks, started_ms=self._context.now_ms))
 
 
 def _check_key_and_keep(key: str, keep_ms: int, keep_field: str) -> None:
@@ -178,6 +197,7 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
         except (InvalidField, LeaseOver, JobStateForbids) as error:
             results.append(Rejected(error))
     dedup_rows.write_many(context.writer, changes.stored, changes.changed)
+    changes.write_starts()
     return KeysChanged(results)
 
 

@@ -19,6 +19,7 @@ from raftsched.state.context import ApplyContext, check_column, check_time, chec
 from raftsched.state.results import Acknowledged
 from raftsched.state.rules.children import waiting
 from raftsched.state.rules.executions import (
+    at_most_once,
     batch_failures,
     failures,
     lease_blocks,
@@ -34,6 +35,8 @@ from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import ExecutionBatch
+
+_SNOOZE_FAILS = b"the attempt ended unfinished, and at_most_once forbids starting it again: "
 
 
 class _Report:
@@ -102,6 +105,13 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
     if len(stopped) < len(leased):
         stopping_handlers.end_leases(context, leased.where(~has_ended))
     is_snooze = np.array(report.snoozes)[positions]
+    if True in report.snoozes:
+        is_repeat = is_snooze & at_most_once.have_begun(context, leased)
+        for at in positions[is_repeat].tolist():
+            report.errors[at] = (
+                (_SNOOZE_FAILS + report.errors[at])[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode()
+            )
+        is_snooze &= ~is_repeat
     for at in is_snooze.nonzero()[0].tolist():
         detail, error = report.details[positions[at]], report.errors[positions[at]].decode()
         snooze = replace(detail, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)

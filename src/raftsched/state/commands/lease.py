@@ -141,7 +141,7 @@ class _Leasing:
 
     def serve_all(self) -> None:
         context = self._context
-        sessions = {at: share.session for at, share in enumerate(self._shares) if share.session in context.sessions}
+        sessions = {at: share.session for at, share in enumerate(self._shares) if _is_present(context, share.session)}
         if not sessions:
             return
         for buckets in context.limits.buckets:
@@ -330,9 +330,13 @@ def asked_queues(context: ApplyContext, command: command_pb2.Lease | command_pb2
     return [*filter(None, dict.fromkeys(map(context.catalog.find_queue, names)))]
 
 
+def _is_present(context: ApplyContext, session: int) -> bool:
+    return (row := context.sessions.get(session)) is not None and not row.grace_ms
+
+
 def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
     """Returns when to propose a Lease for this session and queue: 0 for now, None if no time is known."""
-    if session not in context.sessions:
+    if not _is_present(context, session):
         return None
     offered = [ready for ready, _ in sources(context, session)]
     if context.suspects.is_reserved_for_suspect(session, context.now_ms, context.outliers.ejections.by_session):

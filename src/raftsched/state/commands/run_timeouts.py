@@ -37,7 +37,8 @@ def expire(context: ApplyContext, key: bytes) -> None:
     context.writer.delete(context.tables.deadlines, key)
     lease = keys.lease(session, token)
     block = lease_blocks.find(context, lease)
-    if block is None or value is None:
+    # The timeouts of an absent session wait for its return; see `restart`.
+    if block is None or value is None or context.sessions[session].grace_ms:
         return
     timeout_ms = keys.unpack_id(value)
     time_ms = block.leased_ms + timeout_ms
@@ -50,7 +51,7 @@ def expire(context: ApplyContext, key: bytes) -> None:
     ]
     proven = _proven(context, context.sessions[session], over, timeout_ms, time_ms)
     if len(proven) < len(over):
-        _defer_timeout(context, session, token, value)
+        _put_timer(context, context.now_ms + RECHECK_MS - report_grace_ms(context), session, token, value)
     if not (over := proven):
         return
     awaited = {}
@@ -106,9 +107,17 @@ def _began_by_ms(session: rows.SessionRow, execution_row: bytes) -> int:
     return row.leased_ms + session.ttl_ms
 
 
-def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
-    """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the lease block has that time."""
-    again_ms, table = context.now_ms + RECHECK_MS - report_grace_ms(context), context.tables.deadlines
+def restart(context: ApplyContext, session: int, token: int, block: rows.LeaseRow, not_before_ms: int) -> None:
+    """Moves those run timeouts of a lease block that come before `not_before_ms` to that time, also expired ones."""
+    for timeout_ms in block.run_timeouts_ms:
+        if (time_ms := block.leased_ms + timeout_ms) < not_before_ms:
+            context.writer.delete(context.tables.deadlines, keys.deadline(keys.RUN_TIMEOUT, time_ms, session, token))
+            _put_timer(context, not_before_ms, session, token, keys.pack_id(timeout_ms))
+
+
+def _put_timer(context: ApplyContext, again_ms: int, session: int, token: int, timeout: bytes) -> None:
+    """Defers a run timeout until `again_ms`, or a little more if another timeout of the lease block has that time."""
+    table = context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1
     context.writer.put(table, key, timeout)

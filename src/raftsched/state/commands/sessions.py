@@ -1,7 +1,8 @@
 """Applies OpenSession, RestrictSession, SetSessionQueues, SetSlots, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
-session is open. When a session ends, its executions become ready for other workers.
+session is open. When a session ends, its executions become ready for other workers. Runs that start at most once
+keep an expired session open for a while; see absence.py.
 """
 
 from collections.abc import Sequence
@@ -13,11 +14,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.commands import acknowledge, declare_tasks
+from raftsched.state.commands import absence, acknowledge, declare_tasks
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import (
+    at_most_once,
     failing_handlers,
     failures,
     healthy_runs,
@@ -30,6 +32,7 @@ from raftsched.state.rules.executions.transitions import RELEASE, is_in
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.jobs.key_holders import StoppingHandler
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues.handler_rows import HandlersRow, SlotPoolRow
 from raftsched.store.records.expiry_rows import Check, Timing
@@ -59,6 +62,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         ended_ms=0,
         worker=command.worker,
         queues=tuple(command.queues),
+        claims_starts=command.claims_starts,
     )
     context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
     context.writer.put(context.tables.deadlines, _expiry(session, row), b"")
@@ -191,7 +195,12 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
         if row is None:
             lost.append(renewal.session)
             continue
-        _renew(context, renewal, row)
+        if row.grace_ms:
+            with context.worker_groups.regrouping(renewal.session):
+                _renew(context, renewal, row)
+            absence.on_return(context, renewal.session)
+        else:
+            _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
         failing_handlers.on_heartbeat(context, renewal.session)
         outlier_detection.on_heartbeat(context, renewal.session)
@@ -209,26 +218,41 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     """Ends an open session. Its executions become PENDING again, or dead letters if they have lost too many leases.
 
     If `budget`, the limit on the command's written rows, runs out first, the session is set to expire now, and later
-    Tick commands end the remaining leases. `crashed` is false if the worker closed the session itself.
+    Tick commands end the remaining leases. `crashed` is false if the worker closed the session itself. Otherwise, the
+    session becomes absent instead if it has runs whose grace time has not passed.
     """
     lost: list[LeaseEnded] = []
-    crashed_with = _leases_at_crash(context, session) if crashed else 0
+    row, crashed_with = context.sessions[session], _leases_at_crash(context, session) if crashed else 0
+    # The grace times of the runs that stay.
+    kept_ms: set[int] = set()
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
             _end_later(context, session, lost)
             return
-        lost += _lose_block(context, key, crashed_with)
-    if not holders.end_session(context, session, budget):
+        lost += _lose_block(context, key, crashed_with, kept_ms if crashed else None)
+
+    def is_kept(handler: StoppingHandler) -> bool:
+        if grace_ms := absence.remaining_grace_ms(context, row, handler) if crashed else 0:
+            kept_ms.add(grace_ms)
+        return grace_ms > 0
+
+    if not holders.end_session(context, session, budget, is_kept):
         _end_later(context, session, lost)
         return
     outlier_detection.on_session_end(context, session)
+    if kept_ms:
+        with context.worker_groups.regrouping(session):
+            _write(context, session, row, replace(row, grace_ms=min(kept_ms)))
+        context.effects.leases_ended += lost
+        context.effects.sessions_absent.append(session)
+        return
     context.worker_groups.end(session)
     context.occupancy.end(session)
     context.accounts.pools.leave(session)
     declare_tasks.withdraw(context, session)
-    row = context.sessions.pop(session)
+    del context.sessions[session]
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
-    ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)
+    ended = replace(row, open=False, draining=False, grace_ms=0, ended_ms=context.now_ms)
     context.writer.put(context.tables.sessions, keys.pack_id(session), ended.pack())
     expiry.add_check(context, Timing.AFTER_DEFAULT_AGE, context.now_ms, Check.SESSIONS, [session])
     context.effects.sessions_ended.append(session)
@@ -299,18 +323,41 @@ def _revoke_unlisted(
             context.effects.leases_ended += _lose_block(context, key, crashed_with)
 
 
-def _lose_block(context: ApplyContext, key: bytes, crashed_with: int) -> list[LeaseEnded]:
-    """Ends one lease block, and returns the notices for its worker."""
+def _lose_block(
+    context: ApplyContext, key: bytes, crashed_with: int, kept_ms: set[int] | None = None
+) -> list[LeaseEnded]:
+    """Ends one lease block, and returns the notices for its worker.
+
+    If `kept_ms` is given, the session has expired. Runs within their grace time then stay, and that time is added.
+    """
     block = lease_blocks.find(context, key)
     if block is None:
         return []
-    numbers = id_columns.split_ids(block.executions)
-    found = context.executions.get_all(numbers)
-    lease_blocks.remove(context, key, block.executions)
-    failures.lose(context, numbers, found, crashed_with)
     session, token = keys.unpack_pair(key)
-    return [LeaseEnded(session, token, id_columns.unpack_ids(block.executions), worker_pb2.CANCEL_REASON_LEASE_LOST)]
+    ended = lost = block.executions
+    if context.level >= levels.AT_MOST_ONCE:
+        leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
+        if (graces_ms := at_most_once.graces_ms(context, leased)) is not None:
+            has_begun, silent_ms = (
+                at_most_once.have_begun(context, leased),
+                context.now_ms - context.sessions[session].expiry_ms,
+            )
+            is_kept, is_released = (
+                has_begun & (graces_ms > silent_ms) & (kept_ms is not None),
+                (graces_ms > 0) & ~has_begun,
+            )
+            if kept_ms is not None:
+                kept_ms.update(graces_ms[is_kept].tolist())
+            if released := leased.where(is_released):
+                acknowledge.release(context, released)
+            ended, lost = arrays.pack(leased.ids[~is_kept]), arrays.pack(leased.ids[~is_kept & ~is_released])
+    if numbers := id_columns.split_ids(lost):
+        found = context.executions.get_all(numbers)
+        lease_blocks.remove(context, key, lost)
+        failures.lose(context, numbers, found, crashed_with)
+    notice = LeaseEnded(session, token, id_columns.unpack_ids(ended), worker_pb2.CANCEL_REASON_LEASE_LOST)
+    return [notice] if ended else []
 
 
 def _expiry(session: int, row: rows.SessionRow) -> bytes:
-    return keys.deadline(keys.SESSION_EXPIRY, row.expiry_ms, session)
+    return keys.deadline(keys.SESSION_EXPIRY, row.deadline_ms, session)

@@ -132,6 +132,8 @@ def _decode(level: int, data: bytes) -> Command:
             put.circuit_breaker = False
     if level < levels.STAGED_EVICTION and command.HasField("evict"):
         command.evict.large_only = command.evict.spares_own_retention = False
+    if level < levels.AT_MOST_ONCE:
+        _clear_start_claims(command)
     if level < levels.FIRING_CREATES:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:
@@ -191,6 +193,14 @@ def _clear_fire_below(command: Command) -> None:
     for create in (command.create_jobs, command.create_many, command.spawn_children.create, command.ensure.create):
         if create.fire_below:
             create.fire_below = 0
+
+
+def _clear_start_claims(command: Command) -> None:
+    if command.open_session.claims_starts:
+        command.open_session.claims_starts = False
+    for claim in (command.claim_key, *command.change_keys.claims):
+        if claim.starts_attempt:
+            claim.starts_attempt = False
 
 
 def _clear_still_runs(command: Command) -> None:

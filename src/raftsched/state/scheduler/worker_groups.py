@@ -24,7 +24,7 @@ class WorkerGroups:
     The commands that open, change and close sessions update it on the core thread. Other threads may call the methods
     that only read, except `newest`.
 
-    Invariant: each open session is in `_members` once for each of its queues, under `handlers_of(session)`.
+    Invariant: each open session is in `_members` once for each of its `served_queues`, under `handlers_of(session)`.
     """
 
     def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
@@ -120,7 +120,7 @@ class WorkerGroups:
     def join(self, session: int) -> None:
         """Adds a newly opened session to the worker group of each of its queues."""
         self._newest.clear()
-        for queue in self._sessions[session].queues:
+        for queue in self._sessions[session].served_queues:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
         self.on_join(session)
 
@@ -139,7 +139,7 @@ class WorkerGroups:
     def _leave(self, session: int) -> None:
         self._newest.clear()
         handlers = self.handlers_of(session)
-        for queue in set(self._sessions[session].queues):
+        for queue in set(self._sessions[session].served_queues):
             worker_groups = self._members[queue]
             worker_groups[handlers].remove(session)
             if not worker_groups[handlers]:

@@ -4,6 +4,7 @@ Its send window uses the full bandwidth, and keeps the queueing delay short.
 """
 
 import asyncio
+import math
 from collections import deque
 
 import pytest
@@ -19,6 +20,21 @@ MESSAGE_BYTES = 32 * 1024
 INTERVAL_S = 2.5
 
 
+class Lasting:
+    """A session whose leases never end."""
+
+    def stop_by_s(self, _grace_ms: int, /) -> float:
+        return math.inf
+
+    def lose_lease(self, _block: HeldLeaseBlock, _index: int, /) -> None:
+        raise AssertionError("the ack buffer ends no lease")
+
+
+def held_block(token: int, ack_buffer: AckBuffer) -> HeldLeaseBlock:
+    batch = worker_pb2.LeaseBatch(token=token)
+    return HeldLeaseBlock(batch, handlers={}, ack_buffer=ack_buffer, session=Lasting(), received_ms=0, received_s=0.0)
+
+
 async def test_results_buffered_during_an_outage_are_sent_in_few_messages() -> None:
     route: Stream | None = None
     resolved: dict[int, int] = {}
@@ -31,12 +47,7 @@ async def test_results_buffered_during_an_outage_are_sent_in_few_messages() -> N
 
     counts = ResultCounts()
     ack_buffer = AckBuffer(choose_route=choose, on_resolved=resolve, on_flush=lambda: None, counts=counts)
-    blocks = [
-        HeldLeaseBlock(
-            worker_pb2.LeaseBatch(token=token), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
-        )
-        for token in (1, 2)
-    ]
+    blocks = [held_block(token, ack_buffer) for token in (1, 2)]
     for execution in range(1, 6_001):
         # Flush after each result, as happens when handlers finish further apart than the batching delay.
         block = blocks[execution % 2]
@@ -83,9 +94,7 @@ async def test_streaming_results_delay_the_flush_for_a_bounded_time_but_not_the_
         counts=ResultCounts(),
         is_streaming=lambda count: count < 3,
     )
-    block = HeldLeaseBlock(
-        worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
-    )
+    block = held_block(1, ack_buffer)
     ack_buffer.succeeded(block, 1, 1_000, 2_000)
     await asyncio.wait_for(flushed.wait(), DEADLINE_S)
     assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]
@@ -100,9 +109,7 @@ async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirm
         counts=ResultCounts(),
         is_idle=lambda: True,
     )
-    block = HeldLeaseBlock(
-        worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
-    )
+    block = held_block(1, ack_buffer)
     loop = asyncio.get_running_loop()
     for execution in (1, 2):
         # The check runs after the timer of a result that is sent immediately, and before that of a batched result.

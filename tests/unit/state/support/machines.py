@@ -219,8 +219,9 @@ class Node:
     def create(self, count: int = 1, **settings: Any) -> list[int]:
         return list(self.want(JobsCreated, create_command(count, **settings)).job_ids)
 
-    def open_session(self, *queues: str, ttl_ms: int = 10_000, worker: str = "w") -> int:
+    def open_session(self, *queues: str, ttl_ms: int = 10_000, worker: str = "w", claims_starts: bool = False) -> int:
         command = command_pb2.OpenSession(worker=worker, queues=queues or (QUEUE,), ttl_ms=ttl_ms)
+        command.claims_starts = claims_starts
         return self.want(SessionOpened, command).session
 
     def fire(self, limit: int = 1_000, shards: Iterable[int] = ALL_SHARDS) -> Result:
@@ -502,7 +503,7 @@ class Node:
         for _, time_ms, session, token in timeouts - deadlines:
             # This timeout has expired, and was deferred until the worker's next heartbeat.
             assert time_ms <= max(self.machine.now_ms, self.machine.rewind.from_ms if self.machine.rewind.phase else 0)
-            assert (session, token) in watched
+            assert (session, token) in watched or self.machine.sessions[session].grace_ms
 
     def _check_limits(self, executions: dict[int, rows.ExecutionRow]) -> None:
         """Asserts that the limits' in-memory counts agree with the store."""
@@ -557,7 +558,7 @@ class Node:
         assert {session for session, _ in windows} <= opened.keys()
         for session, pool, ejection in outlier_rows.read_ejections(self.machine.view()):
             assert ejection.tenant in windows[session, pool]
-        assert expiries == {number: row.expiry_ms for number, row in opened.items()}
+        assert expiries == {number: row.deadline_ms for number, row in opened.items()}
 
 
 def ack_command(token: int, executions: Sequence[int], started_ms: int = 5, ended_ms: int = 6) -> command_pb2.Ack:

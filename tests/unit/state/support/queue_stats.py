@@ -20,7 +20,7 @@ def check_queue_stats(machine: Machine) -> None:
     for _, value in view.cursor(view.tables.leases):
         for profile, count in rows.LeaseRow.unpack(value).profiles.items():
             running[get_profile(view, keys.pack_small_id(profile)).queue] += count
-    workers = Counter(name for session in machine.sessions.values() for name in set(session.queues))
+    workers = Counter(name for session in machine.sessions.values() for name in set(session.served_queues))
     assert (set(queues.ready_since_ms), queues.total_ready) == (set(ready), ready.total()), "the statistics of queues"
     assert set(queues.pauses) == {key.decode() for key, _ in view.cursor(view.tables.queue_pauses)}
     for name in {*ready, *running, *workers}:

@@ -35,7 +35,7 @@ def repair_session(context: ApplyContext, deadline: bytes, _value: bytes) -> Non
     row = context.sessions[session]
     expiry_ms = context.now_ms + row.ttl_ms
     if row.expiry_ms > expiry_ms:
-        _move_deadline(context, deadline, expiry_ms)
+        _move_deadline(context, deadline, expiry_ms + row.grace_ms)
         row = context.sessions[session] = replace(row, expiry_ms=expiry_ms)
         context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
 

@@ -4,10 +4,12 @@ from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
+from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
 from raftsched.state.rules.children import parents, signals, waiting
 from raftsched.state.rules.children.journal import Run, go_past_failures
+from raftsched.state.rules.executions import at_most_once
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals
@@ -39,6 +41,9 @@ _COPY_ROWS = 5
 def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> WaitChecked:
     """Returns the wait's outcome, and records the wait. Raises LeaseOver or InvalidField."""
     execution_row = parents.leased_row(context, command.execution, command.token)
+    if at_most_once.applies_to(context, execution_row):
+        problem = "cannot wait, because its job has at_most_once and a handler starts again after each wait"
+        raise InvalidField(f"{problem}; unset at_most_once, or leave the wait to another job", field="execution_id")
     family = parents.family_for(context, command.execution, execution_row)
     run = Run(context, command.execution, command.token, execution_row)
     wait = waiting.requested(context, command, family)

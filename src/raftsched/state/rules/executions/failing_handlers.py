@@ -202,7 +202,9 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
     spared = [
         at
         for at, (failure, settings, tenant, lease) in each
-        if may_be_outage(settings, failure) and counter.add(settings, tenant, lease) and not failure.permanent
+        if may_be_outage(settings, failure)
+        and counter.add(settings, tenant, lease)
+        and not (failure.permanent or settings.at_most_once_grace_ms)
     ]
     counter.store()
     return spared

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 from raftsched.model import levels, suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
-from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, jittered_ms
+from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import attempts, borrowing, completions, healthy_runs, run_times
+from raftsched.state.rules.executions import at_most_once, attempts, borrowing, completions, healthy_runs, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.metrics import stored_counts
@@ -171,6 +171,8 @@ def lose(
     crash raises each execution's *suspicion* (model/suspicion.py), so that it later runs with fewer others, and finally
     alone. An execution becomes a dead letter if its worker crashed while running it alone, or if it has lost
     too many leases. Progress or a long run excuses a loss (healthy_runs.py).
+
+    An execution that starts at most once always becomes a dead letter. Release it instead if it has not begun.
     """
     # The profiles of the executions to make ready, by suspicion and then by id.
     ready: dict[int, dict[int, Profile]] = {}
@@ -179,6 +181,7 @@ def lose(
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
         lost = rows.number_at(execution_row, rows.EXECUTION_LOST_LEASES) + 1
         counted = rows.changed_execution(execution_row, lost_leases=lost)
+        unknown = at_most_once.unknown_outcome_error(context, execution_row) if profile.at_most_once_grace_ms else ""
         attempts.record(
             context,
             execution_key,
@@ -186,9 +189,15 @@ def lose(
             execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST,
             started_ms=keys.unpack_id(execution_row[rows.EXECUTION_STARTED_MS]),
             ended_ms=context.now_ms,
+            error=unknown,
+            error_class=unknown and OUTCOME_UNKNOWN_CLASS,
         )
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-            end_as_revoked(context, execution_key, counted, context.now_ms)
+            end_as_revoked(context, execution_key, counted, context.now_ms, error=unknown)
+            continue
+        if unknown:
+            began_ms = _first_began_ms(execution_row)
+            _make_dead_letter(context, execution_key, counted, profile.namespace, began_ms, unknown)
             continue
         strikes, before = healthy_runs.record_loss(context, execution_key, execution_row)
         is_culprit = crashed_with > 0 and before == suspicion.ALONE

@@ -12,8 +12,8 @@ A *family* holds the job key of its tree if its parent has ended, until no child
 descendant: an unfinished job is the root, or the child of an unfinished parent, or the child of a holder.
 """
 
-from collections.abc import Container, Sequence
-from itertools import islice
+from collections.abc import Callable, Container, Sequence
+from itertools import filterfalse, islice
 
 import numpy as np
 
@@ -70,9 +70,11 @@ def on_heartbeat(context: ApplyContext, session: int, tokens: bytes, leased_befo
             key_holders.put(context.writer, moved.rows())
 
 
-def end_session(context: ApplyContext, session: int, budget: Budget) -> bool:
-    """Frees the keys of the session's stopping handlers. Returns False if the budget ran out first."""
-    while one := next(key_holders.handlers(context.writer, session), None):
+def end_session(
+    context: ApplyContext, session: int, budget: Budget, is_kept: Callable[[StoppingHandler], bool]
+) -> bool:
+    """Ends the session's stopping handlers that are not kept. Returns False if the budget ran out first."""
+    for one in list(filterfalse(is_kept, key_holders.handlers(context.writer, session))):
         if budget.is_spent:
             return False
         _end_handlers(context, [one])

@@ -39,7 +39,7 @@ class WorkerPools:
         """Moves a session to its pool. Call it when the session's separate slots have changed."""
         separate = self._occupancy.slot_pools.get(session)
         parts = [self._groups.handlers_of(session).digest, separate.handlers.digest if separate else b""]
-        parts += [queue.encode() for queue in sorted(set(self._sessions[session].queues))]
+        parts += [queue.encode() for queue in sorted(set(self._sessions[session].served_queues))]
         pool = 2 * int.from_bytes(hashlib.blake2b(b"\0".join(parts), digest_size=7).digest())
         if self._pools.get(session) != pool:
             self.leave(session)

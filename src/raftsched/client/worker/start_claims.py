@@ -1,0 +1,36 @@
+"""Claims the start of an attempt whose job has `at_most_once`, before its handler is called: rule W52."""
+
+import time
+from functools import partial
+
+from raftsched.client.async_client import Client
+from raftsched.client.context import Context
+from raftsched.client.errors import LeaseOver, RaftschedError
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.worker.leases import HeldLeaseBlock
+from raftsched.v1 import dedup_pb2
+
+
+async def claim_start(block: HeldLeaseBlock, index: int, context: Context) -> None:
+    """Returns once the handler may be called. Call it on the event loop.
+
+    It waits while the cluster is unavailable, because the claim may have been stored, and no other lease would then
+    ever do the work. Raises ExecutionStopped if the execution is stopped meanwhile.
+    """
+    request = dedup_pb2.ClaimRequest(
+        namespace=context.namespace, execution_id=context.execution_id, token=context.token, starts_attempt=True
+    )
+    while index not in block.claimed:
+        context.raise_if_cancelled()
+        try:
+            await block.require_calls().ask(partial(Client._claim, request=request))
+            block.claimed.add(index)
+        except LeaseOver:
+            block.session.lose_lease(block, index)
+        except RaftschedError as error:
+            if not error.retryable:
+                raise PlainFailure(f"the handler was not called, because its start was refused: {error}") from error
+    context.raise_if_cancelled()
+    if time.monotonic() >= block.stop_by_s(index):
+        # This process was paused after its claim, and the watchdog has not noticed yet.
+        raise PlainFailure("the handler was not called, because the grace time had passed", permanent=True)

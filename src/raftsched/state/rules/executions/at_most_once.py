@@ -1,0 +1,52 @@
+"""Decides whether a leased execution of a job with `at_most_once` may have begun. From level 6 on.
+
+A worker claims the start before it calls the handler, which makes the execution RUNNING (commands/dedup.py). Some
+workers make no claims, so each of their leases may have begun.
+
+Invariant: an attempt that may have begun is never leased again, unless its worker releases it as not begun.
+
+| the lease ends because                        | if the attempt may have begun                 | otherwise   |
+|-----------------------------------------------|-----------------------------------------------|-------------|
+| the session expires                           | it stays leased for the job's grace time      | is released |
+| that time is over, the session is closed, or  | it becomes a dead letter of the class         | is released |
+| a heartbeat omits the lease                   | OUTCOME_UNKNOWN_CLASS                         |             |
+| of a snooze                                   | the attempt has failed                        | is snoozed  |
+"""
+
+import numpy as np
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions.transitions import is_in
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import ExecutionBatch
+
+
+def graces_ms(context: ApplyContext, leased: ExecutionBatch) -> Ints | None:
+    """Returns each execution's grace time, which is 0 for an ordinary one; None if they are all ordinary."""
+    columns = context.catalog.columns(leased["profile"])
+    if not any(traits.at_most_once_grace_ms for traits in columns.counts):
+        return None
+    return columns.each(lambda traits: traits.at_most_once_grace_ms)
+
+
+def have_begun(context: ApplyContext, leased: ExecutionBatch) -> Mask:
+    """Returns which executions start at most once and may have begun. Their sessions must be open."""
+    if (graces := graces_ms(context, leased)) is None:
+        return np.zeros(len(leased), np.bool_)
+    sessions = leased["session"]
+    without_claims = [one for one in arrays.distinct(sessions).tolist() if not context.sessions[one].claims_starts]
+    return (graces > 0) & (is_in(leased, [ExecutionState.RUNNING]) | np.isin(sessions, without_claims))
+
+
+def applies_to(context: ApplyContext, execution_row: bytes) -> bool:
+    return context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).at_most_once_grace_ms > 0
+
+
+def unknown_outcome_error(context: ApplyContext, execution_row: bytes) -> str:
+    session, _ = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+    return (
+        "outcome unknown: its worker died or was cut off after the run had begun, and has not reported how it ended."
+        f"\nThe work may be done, partly done or not done. Check on {context.sessions[session].worker} before a replay."
+    )
