@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
+from raftsched.api.alerts.details import Details, read_details
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.ports import Core
@@ -131,7 +132,7 @@ class DeliveryLoop:
             for delivery in due.deliveries:
                 if not self._leads():
                     break
-                outcome = _unsent(due.health) if is_throttled else await self._sender.send(channel, delivery)
+                outcome = _unsent(due.health) if is_throttled else await self._send(channel, delivery)
                 if not await self._record(channel, delivery, outcome, failures) or outcome.error:
                     break
                 failures = 0
@@ -139,6 +140,13 @@ class DeliveryLoop:
             # A bug that one channel triggers must not stop the deliveries to the others.
             logger.exception("unexpected error in a delivery to the alert channel %s", channel.name)
             await asyncio.sleep(_LONGEST_WAIT_S)
+
+    async def _send(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
+        def read() -> Details:
+            with self._core.store.read() as view:
+                return read_details(view, delivery.alert)
+
+        return await self._sender.send(channel, delivery, await asyncio.to_thread(read))
 
     def _finish_batch(self, name: str, _task: asyncio.Task[None]) -> None:
         del self._busy[name]

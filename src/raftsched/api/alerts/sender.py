@@ -20,9 +20,11 @@ from http import HTTPStatus
 import aiohttp
 
 from raftsched import masking
+from raftsched.api.alerts.details import NO_DETAILS, Details
 from raftsched.api.alerts.mail import SmtpSession
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.signing_keys import signing_key
+from raftsched.api.alerts.texts import Texts
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.model import alerts, http_responses
 from raftsched.model.errors import InvalidField
@@ -55,18 +57,22 @@ class Sender:
         self._settings = settings
         self._cluster_id = cluster_id
 
-    async def send(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
-        outcome = await self._attempt(channel, delivery)
+    async def send(self, channel: AlertChannel, delivery: AlertDelivery, details: Details = NO_DETAILS) -> Outcome:
+        masked = AlertDelivery()
+        masked.CopyFrom(delivery)
+        if masked.alert.error:
+            masked.alert.error = details.error
+        outcome = await self._attempt(channel, masked, Texts(self._cluster_id, delivery, details))
         # A mail server's reply may quote the login.
         return outcome._replace(error=masking.mask(outcome.error))
 
-    async def _attempt(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
+    async def _attempt(self, channel: AlertChannel, delivery: AlertDelivery, texts: Texts) -> Outcome:
         try:
             if channel.url:
-                return await self._post(channel, delivery)
+                return await self._post(channel, delivery, texts)
             smtp = self._settings.server_for(channel.email)
             tls = None if smtp.security == "none" else await asyncio.to_thread(lambda: self._tls)
-            return await SmtpSession(smtp, tls).send(self._build_email(smtp, channel.email, delivery))
+            return await SmtpSession(smtp, tls).send(self._build_email(smtp, channel.email, delivery, texts))
         except TimeoutError:
             problem = f"no response within {TIMEOUT_S:g} seconds"
         except aiohttp.ClientHttpProxyError as error:
@@ -91,19 +97,13 @@ class Sender:
             context.load_verify_locations(self._settings.authority)
         return context
 
-    def _headline(self, delivery: AlertDelivery) -> str:
-        if delivery.type == alerts.TEST:
-            return f"[{self._cluster_id}] Test: the channel {delivery.channel} works."
-        word = "Alert" if delivery.type == alerts.RAISED else "Resolved"
-        return f"[{self._cluster_id}] {word}: {delivery.alert.message}"
-
-    async def _post(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
+    async def _post(self, channel: AlertChannel, delivery: AlertDelivery, texts: Texts) -> Outcome:
         url = self._settings.allowed_url(channel.url)
         document = {
             "type": delivery.type,
             "timestamp": delivery.create_time.ToJsonString(),
             "cluster_id": self._cluster_id,
-            "text": self._headline(delivery),
+            "text": texts.for_chat(),
             "data": document_of(delivery.alert) if delivery.HasField("alert") else {},
         }
         body, sent_s = json.dumps(document).encode(), str(int(time.time()))
@@ -131,20 +131,19 @@ class Sender:
         ):
             return _outcome_of(response.status, response.headers)
 
-    def _build_email(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery) -> EmailMessage:
+    def _build_email(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery, texts: Texts) -> EmailMessage:
         email = EmailMessage()
         email["From"], email["To"] = smtp.sender, address
-        # Prevent header injection: "=?" starts a MIME encoded word, through which a job's name could add header lines.
-        email["Subject"] = " ".join(self._headline(delivery).split()).replace("=?", "= ?")
+        email["Subject"] = texts.subject()
         email["Date"] = format_datetime(delivery.create_time.ToDatetime(UTC))
         email["Message-ID"] = f"<{delivery.message_id}@{smtp.sender.partition('@')[2]}>"
         email["Auto-Submitted"] = "auto-generated"
-        paragraphs = [self._headline(delivery)]
+        paragraphs = [texts.headline, texts.excerpt]
         if delivery.type == alerts.RAISED:
             paragraphs.append(delivery.alert.next_step)
         facts = document_of(delivery.alert).items()
         paragraphs.append("\n".join(f"{name}: {fact}" for name, fact in facts if fact and name not in _PROSE_FIELDS))
-        email.set_content("\n\n".join(paragraphs), cte="quoted-printable")
+        email.set_content("\n\n".join(filter(None, paragraphs)), cte="quoted-printable")
         return email
 
 

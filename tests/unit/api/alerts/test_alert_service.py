@@ -38,7 +38,7 @@ async def test_a_message_is_retried_with_one_id_and_delays_only_its_own_resoluti
     assert [attempt.error for attempt in first.attempts] == ["HTTP 500", ""]
     assert receiver.requests == [one.message_id for one in (first, other, first, end)]
     raised, resolved = (receiver.accepted[one.message_id] for one in (first, end))
-    assert raised["text"] == "[test] Alert: Job a has a dead letter."
+    assert raised["text"] == "[test] Alert: Job a has a dead letter. Worker w-1, queue default.\n```\nboom\n```"
     assert (raised["data"]["job_id"], raised["data"]["error"]) == ("1", "boom")
     assert (resolved["type"], resolved["data"]["id"]) == ("alert.resolved", raised["data"]["id"])
 
