@@ -17,7 +17,18 @@ pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("screen", ["desktop"]
 
 HEADER = "X-Forwarded-Email"
 SHARED_PAGES = ["Queues", "Workers", "Limits"]
-OWN_PAGES = ["Overview", "Failures", "Alerts", "Jobs", "Executions", "Workflows", "Calendars", "Nodes", "Audit"]
+OWN_PAGES = [
+    "Overview",
+    "Failures",
+    "Alerts",
+    "Jobs",
+    "Hosts",
+    "Executions",
+    "Workflows",
+    "Calendars",
+    "Nodes",
+    "Audit",
+]
 
 
 @dataclass(frozen=True)

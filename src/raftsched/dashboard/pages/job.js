@@ -20,7 +20,7 @@ import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, empty, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
-import { graphLink, jobName, scheduleName } from "../ui/names.js";
+import { graphLink, hostsLink, jobName, scheduleName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { showToast } from "../ui/toast.js";
 
@@ -46,6 +46,7 @@ export function jobPage(id) {
           scheduleName(job),
           job.cron && ` · ${job.cron.time_zone}`,
           job.step && [" · ", graphLink(job)],
+          hostsLink(job) && [" · ", hostsLink(job)],
           job.parent && [" · ", parentLink(job)],
         ],
         actions: actions(job),

@@ -24,7 +24,7 @@ import {
 } from "../ui/job-search.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
-import { graphLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
+import { graphLink, hostsLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
 import { badge, hasEnded, runStatus } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
@@ -132,7 +132,11 @@ function jobTable(jobs) {
         name: link(jobName(job), `jobs/${job.job_id}`),
         status: badge(job.last_run && hasPlainStatus(job) ? runStatus(job.last_run) : job.status),
         more: argumentsLine(job),
-        detail: [job.namespace !== "default" && `${job.namespace} · `, scheduleName(job)],
+        detail: [
+          hostsLink(job) && [hostsLink(job), " · "],
+          job.namespace !== "default" && `${job.namespace} · `,
+          scheduleName(job),
+        ],
         time: job.next_run_at ? ago(job.next_run_at) : job.last_run && runTime(job.last_run),
       }),
     );
@@ -143,6 +147,7 @@ function jobTable(jobs) {
         twoLines(link(jobName(job), `jobs/${job.job_id}`), [
           inNamespace(job.namespace, job.name || job.step ? job.handler : `in ${job.queue}`),
           job.step && [" · ", graphLink(job)],
+          hostsLink(job) && [" · ", hostsLink(job)],
           job.parent && [" · ", parentLink(job)],
         ]),
         argumentsLine(job),

@@ -17,6 +17,7 @@ import { isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { className, executionName, latestMessage } from "../ui/names.js";
+import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { NO_JOBS } from "./jobs.js";
@@ -104,6 +105,7 @@ function figures(load, slowest) {
       h("strong", {}, value),
       h("span.detail", {}, detail),
     );
+  const absent = cluster.workers.filter(({ absent_since }) => absent_since).length;
   return h(
     "div.figures",
     {},
@@ -117,7 +119,7 @@ function figures(load, slowest) {
     figure(
       "Running",
       count(load.running),
-      `${plural(cluster.workers.length, "worker")} connected`,
+      `${plural(cluster.workers.length - absent, "worker")} connected${absent ? `, ${count(absent)} absent` : ""}`,
       href("runs", { status: "running" }),
     ),
     figure("Succeeding", rate(load.rates?.succeeded_per_s ?? 0), "right now", href("runs", { status: "succeeded" })),
@@ -168,7 +170,7 @@ function running(total) {
 function busiest({ workers }) {
   if (!workers.length) return NO_WORKERS;
   return table(workers.toSorted((one, other) => other.leased - one.leased).slice(0, ROWS), ({ session }) => session, [
-    ["Worker", ({ name }) => name],
+    ["Worker", ({ name, absent_since }) => twoLines(name, absent_since && badge("ABSENT"))],
     ["Queues", ({ queues }) => h("span.muted.clamped", {}, queues.join(", "))],
     ["Running", ({ leased }) => count(leased), "number"],
   ]);

@@ -1,4 +1,4 @@
-// The Workers page: the connected workers.
+// The Workers page: the connected workers, and the absent ones whose runs are still awaited.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
@@ -9,6 +9,7 @@ import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { queueLink } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
+import { ago } from "../ui/times.js";
 
 const SHOWN_HANDLERS = 3;
 
@@ -20,7 +21,16 @@ export const workersPage = () => [
 ];
 
 /** @param {Api.Worker} worker */
-function workerStatus({ draining, ejected_handlers: ejected }) {
+function workerStatus({ draining, ejected_handlers: ejected, absent_since, expire_time }) {
+  if (absent_since) {
+    return twoLines(badge("ABSENT"), [
+      "Last heartbeat ",
+      ago(absent_since),
+      ". The wait for its runs ends ",
+      ago(expire_time),
+      ".",
+    ]);
+  }
   if (draining || !ejected?.length) return badge(draining ? "DRAINING" : "SERVING");
   const handlers = ejected.length > SHOWN_HANDLERS ? plural(ejected.length, "handler") : ejected.join(", ");
   return twoLines(badge("EJECTED"), `Gets only probes of ${handlers}`);

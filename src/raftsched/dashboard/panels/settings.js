@@ -10,7 +10,9 @@ import { at } from "../ui/times.js";
 
 // These settings have hand-written rows, so `genericSettings` skips them.
 const HAND_WRITTEN =
-  /^(queue|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit|rate_per_s))$/;
+  /^(queue|at_most_once(_grace)?|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit|rate_per_s))$/;
+
+const DEFAULT_GRACE = "1h";
 
 /** @param {string | null | undefined} length */
 const span = (length) => (durationMs(length) ? duration(durationMs(length), 4) : "");
@@ -35,6 +37,9 @@ export function settings(job) {
       "Stands for": job.key && plural(Number(job.sends), "send"),
       ...timing(job),
       ...genericSettings(job),
+      "At most once":
+        job.at_most_once &&
+        `No attempt starts twice. A run outlasts an outage of ${span(job.at_most_once_grace) || DEFAULT_GRACE}.`,
       Attempts:
         retry && joined(`Up to ${retry.max_attempts}`, retry.max_elapsed && `within ${span(retry.max_elapsed)}`),
       Backoff:

@@ -8,6 +8,7 @@ import { calendarsPage } from "../pages/calendars.js";
 import { executionPage } from "../pages/execution.js";
 import { executionsPage } from "../pages/executions.js";
 import { failuresPage } from "../pages/failures.js";
+import { hostsPage } from "../pages/hosts.js";
 import { jobPage } from "../pages/job.js";
 import { jobsPage } from "../pages/jobs.js";
 import { limitsPage } from "../pages/limits.js";
@@ -37,6 +38,7 @@ export const SECTIONS = [
   ],
   [
     { path: "jobs", title: "Jobs", shape: "clock", page: jobsPage, item: jobPage },
+    { path: "hosts", title: "Hosts", shape: "grid", page: hostsPage },
     { path: "runs", title: "Executions", shape: "play", page: executionsPage, item: executionPage },
     { path: "workflows", title: "Workflows", shape: "graph", page: workflowsPage, item: workflowPage },
     { path: "calendars", title: "Calendars", shape: "calendar", page: calendarsPage },
@@ -54,7 +56,9 @@ export const SECTIONS = [
 export const isOffered = ({ needs }) => !needs || may(needs);
 
 export function currentPage() {
-  const [first, id] = route().path.split("/");
+  // A name may contain slashes, as in jobs/db1/backup.
+  const [first, ...rest] = route().path.split("/");
+  const id = rest.join("/").replace(/\/$/, "");
   const section = SECTIONS.flat().find(({ path }) => path === first);
   if (section && !isOffered(section)) {
     return [

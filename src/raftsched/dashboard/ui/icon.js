@@ -25,6 +25,7 @@ export const ICONS = {
   calendar: "M2.5 3.5h11v10h-11zm0 3.5h11M5.5 2v2.5m5-2.5v2.5",
   bell: "M2.5 11.5L4 9V6a4 4 0 0 1 8 0v3l1.5 2.5zM7 14h2",
   server: "M2 2.5h12V7H2zM2 9h12v4.5H2zm2.5-4.2h.1m-.1 6.5h.1",
+  grid: "M2.5 2.5h4v4h-4zm7 0h4v4h-4zm-7 7h4v4h-4zm7 0h4v4h-4z",
   pen: "M2.5 13.5l1-3.5L11 2.5 13.5 5 6 12.5z",
 };
 

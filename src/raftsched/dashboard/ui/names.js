@@ -2,6 +2,7 @@
 
 import { may } from "../api/rights.js";
 import { capitalized, plural } from "../lib/format.js";
+import { DECLARED_AS_LABEL, HOST_LABEL } from "../lib/host-status.js";
 import { duration, durationMs } from "../lib/time.js";
 import { link } from "./layout.js";
 
@@ -20,6 +21,15 @@ export const stepName = ({ workflow_id, workflow_name, step }) =>
  */
 export const graphLink = ({ workflow_id, step, scheduled_for }, text = "Graph") =>
   step && link(text, `workflows/${workflow_id}`, { tick: scheduled_for ?? undefined, node: step });
+
+/**
+ * Returns a link to the same job on all its hosts, or else to all jobs of its host. Other jobs get no link.
+ * @param {Api.Job} job
+ */
+export function hostsLink({ labels, namespace, queue }) {
+  if (labels[DECLARED_AS_LABEL]) return link("All hosts", "hosts", { name: labels[DECLARED_AS_LABEL], namespace });
+  return labels[HOST_LABEL] ? link(`Jobs of ${labels[HOST_LABEL]}`, "hosts", { host: queue }) : undefined;
+}
 
 /** @param {Api.Job} job */
 export const jobName = (job) => job.name || stepName(job) || `${job.handler} #${job.job_id}`;

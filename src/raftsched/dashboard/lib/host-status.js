@@ -1,0 +1,131 @@
+// Decides how the latest tick of each job went, from the lists of jobs, workers and queues. cli/hosts/statuses.py has
+// the same rules, and tests/dashboard/test_hosts.py compares the two.
+
+export const HOST_LABEL = "host";
+export const DECLARED_AS_LABEL = "declared-as";
+// The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
+export const RECENT_RUNS = 4;
+
+// The statuses in the order of the list. Those before WAITING are problems.
+const STATUSES = [
+  "FAILED",
+  "RETRYING",
+  "ABSENT",
+  "NO_WORKER",
+  "SKIPPED",
+  "CANCELLED",
+  "PAUSED",
+  "WAITING",
+  "RUNNING",
+  "NO_RUN",
+  "SUCCEEDED",
+];
+const INTENDED_SKIPS = ["calendar", "updated", "not_needed"];
+/** @type {Record<string, string>} */
+const SKIP_WORDS = {
+  overlap: "the previous run had not finished",
+  start_deadline: "no worker took it before its start deadline",
+  catch_up: "its time was missed",
+  paused: "the job was paused",
+  upstream: "its upstreams did not meet the dependency rule",
+};
+
+/** @typedef {[status: string, words: string]} Finding */
+/**
+ * One job's line. `status` is the most serious finding, and `detail` has all findings in words.
+ * @typedef {{host: string, job: Api.Job, run?: Api.Run, tick?: string | null, status: string, isProblem: boolean,
+ *   detail: string}} HostStatus
+ */
+
+/** @param {string} status */
+const rank = (status) => STATUSES.indexOf(status);
+
+/** @param {Api.Run} run */
+const tickMs = ({ scheduled_for }) => Date.parse(scheduled_for ?? "");
+
+/**
+ * Returns the status of each job that is not cancelled, problems first.
+ * @param {Api.Job[]} jobs oldest first
+ * @param {Api.Worker[] | undefined} workers undefined if they are unknown
+ * @param {Api.QueueStatus[]} queues at least those that are paused
+ */
+export function hostStatuses(jobs, workers, queues) {
+  const served = (workers ?? []).flatMap((worker) => worker.queues.map((queue) => ({ queue, worker })));
+  /** @type {Map<string, Api.Worker[]>} */
+  const byQueue = new Map(served.map(({ queue }) => [queue, []]));
+  for (const { queue, worker } of served) byQueue.get(queue)?.push(worker);
+  const paused = new Set(queues.filter(({ pause }) => pause).map(({ name }) => name));
+  // A finished job keeps its name when a successor takes it, so only the newest job of each name counts.
+  const newest = new Map(jobs.map((job) => [job.name ? `${job.namespace}/${job.name}` : job.job_id, job]));
+  return [...newest.values()]
+    .filter((job) => !job.cancel_time)
+    .map((job) => hostStatus(job, workers && (byQueue.get(job.queue) ?? []), paused.has(job.queue)))
+    .sort(
+      (one, other) =>
+        rank(one.status) - rank(other.status) || Number(one.host > other.host) - Number(one.host < other.host),
+    );
+}
+
+/** @param {Api.Job} job @param {Api.Worker[] | undefined} workers @param {boolean} isQueuePaused @returns {HostStatus} */
+function hostStatus(job, workers, isQueuePaused) {
+  // The replay of an earlier tick is the newest execution, but must not hide the latest tick.
+  const executions = job.recent_runs.filter(({ skip_reason }) => !skip_reason);
+  const run = executions.sort((one, other) => tickMs(other) - tickMs(one)).at(0) ?? job.last_run ?? undefined;
+  const skip = latestSkip(job, run);
+  /** @type {Finding[]} */
+  const findings = [];
+  // An execution that misses its start deadline is cancelled, and the skip gives the reason.
+  if (run && !(skip && run.outcome === "CANCELLED" && !run.attempt)) findings.push(runFinding(run));
+  if (skip) {
+    findings.push(["SKIPPED", `the latest tick was skipped: ${SKIP_WORDS[skip.skip_reason] ?? skip.skip_reason}`]);
+  }
+  if (!findings.length)
+    findings.push(["NO_RUN", job.last_execution_id ? "its runs are no longer kept" : "not due yet"]);
+  const [[latest]] = findings;
+  if (job.status === "PAUSED") findings.push(["PAUSED", `the job is paused${job.pause_note && `: ${job.pause_note}`}`]);
+  if (job.next_run_at || ["WAITING", "RETRYING", "RUNNING"].includes(latest)) {
+    if (isQueuePaused) findings.push(["PAUSED", "its queue is paused"]);
+    if (workers) findings.push(...workerFindings(job, workers, latest === "RUNNING"));
+  }
+  const [[status]] = findings.sort(([one], [other]) => rank(one) - rank(other));
+  return {
+    host: job.labels[HOST_LABEL] || job.queue,
+    job,
+    run,
+    tick: (skip ?? run)?.scheduled_for,
+    status,
+    isProblem: rank(status) < rank("WAITING"),
+    detail: ["RUNNING", "SUCCEEDED"].includes(status) ? "" : findings.map(([, words]) => words).join("; "),
+  };
+}
+
+/**
+ * Returns the newest unintended skip, unless `run` is of a later tick.
+ * @param {Api.Job} job @param {Api.Run | undefined} run
+ */
+function latestSkip(job, run) {
+  const skip = job.recent_runs.find(({ skip_reason }) => skip_reason && !INTENDED_SKIPS.includes(skip_reason));
+  if (!skip || !run || tickMs(skip) > tickMs(run)) return skip;
+  return tickMs(skip) === tickMs(run) && run.outcome === "CANCELLED" ? skip : undefined;
+}
+
+/** @param {Api.Run} run @returns {Finding} */
+function runFinding({ outcome, error }) {
+  if (outcome === "DEAD_LETTER") return ["FAILED", error || "the last run failed"];
+  if (outcome === "FAILED") return ["RETRYING", error || "the last run failed"];
+  if (outcome === "CANCELLED") return ["CANCELLED", "the last run was cancelled"];
+  if (outcome === "SUCCEEDED") return ["SUCCEEDED", "the last run succeeded"];
+  if (outcome === "LEASED" || outcome === "RUNNING") return ["RUNNING", "a run is in progress"];
+  return ["WAITING", "a run is waiting"];
+}
+
+/** @param {Api.Job} job @param {Api.Worker[]} workers @param {boolean} isRunning @returns {Finding[]} */
+function workerFindings(job, workers, isRunning) {
+  const suitable = workers.filter(({ handlers }) => !handlers.length || handlers.includes(job.handler));
+  // A worker that was started after a crash does not bring back the run of its absent predecessor.
+  if (isRunning && suitable.some(({ absent_since }) => absent_since)) {
+    return [["ABSENT", "a worker of its queue has lost contact during a run"]];
+  }
+  if (suitable.some(({ absent_since, draining }) => !absent_since && (isRunning || !draining))) return [];
+  return [["NO_WORKER", `no worker takes ${job.handler} from the queue ${job.queue}`]];
+}
