@@ -109,6 +109,7 @@ main.add_section(
     "Investigate",
     ["why_command:why"],
     ["executions.failures_command:failures"],
+    ["hosts.command:hosts"],
     [
         "executions.commands:execution",
         "search.list_commands:list_executions",

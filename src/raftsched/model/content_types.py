@@ -20,11 +20,11 @@ def override_content_type(job_type: str, derived: str, payload: bytes) -> str:
     """
     if is_json(derived):
         return job_type if is_json(job_type) else derived
-    suits = _is_valid_json(payload) if is_json(job_type) else job_type != UNKNOWN
+    suits = is_valid_json(payload) if is_json(job_type) else job_type != UNKNOWN
     return job_type if suits else derived
 
 
-def _is_valid_json(payload: bytes) -> bool:
+def is_valid_json(payload: bytes) -> bool:
     try:
         json.loads(payload, parse_int=str)
     except (ValueError, RecursionError):

@@ -35,6 +35,8 @@ SMALL_PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
+# The most jobs, workflows, calendars and limits in one `apply`.
+APPLY_MAX_RESOURCES = 100_000
 # The most different job keys in a batch. Each may replace or cancel a stored job, which costs far more than a create.
 BATCH_MAX_KEYS = 2_000
 # A batch with more distinct settings has its profiles interned beforehand, this many in each log entry.

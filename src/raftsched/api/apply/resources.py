@@ -24,6 +24,7 @@ from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.limits import APPLY_MAX_RESOURCES
 from raftsched.state.queries.calendars import count_users, get_calendar
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_applied
@@ -36,7 +37,6 @@ from raftsched.store.jobs.declarations import get_declaration, limit_name, owned
 from raftsched.store.queues.limit_rows import LimitRow, burst_of
 from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
 
-RESOURCES_MAX = 100_000
 # The size limit of a planned change. The margin leaves space in the command for the request id and the caller.
 _CHANGE_MAX_BYTES = COMMAND_MAX_BYTES - 4_096
 
@@ -105,9 +105,9 @@ class Resource:
 
 def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
     """Validates and plans a whole request. Returns the resources with their plans, in the order of the response."""
-    if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > RESOURCES_MAX:
+    if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > APPLY_MAX_RESOURCES:
         raise InvalidField(
-            f"a request holds at most {RESOURCES_MAX:,} resources", field="jobs", limit=str(RESOURCES_MAX)
+            f"a request holds at most {APPLY_MAX_RESOURCES:,} resources", field="jobs", limit=str(APPLY_MAX_RESOURCES)
         )
     refuse_unknown_fields(request)
     named: dict[bytes, Resource] = {}

@@ -2,5 +2,6 @@
 
 `documents.py` detects a file's format and parses it, after `outline.py` has checked the size limits. `file_schema.py`
 defines the allowed keys, using the types in `value_types.py`. `manifest.py` collects the resources (jobs, workflows,
-calendars and limits) of all files. `workflow create` reuses the JSON reader and the job schema.
+calendars and limits) of all files. It expands jobs with `hosts.py`, and checks them with `payload_checks.py`.
+`workflow create` reuses the JSON reader and the job schema.
 """

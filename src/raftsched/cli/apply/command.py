@@ -46,6 +46,9 @@ def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: b
 )
 @click.option("--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: each change is made once.")
 @click.option(
+    "--no-payload-check", is_flag=True, help="Accept any payload for shell.run, if that is your own handler's name."
+)
+@click.option(
     "--schema",
     is_flag=True,
     is_eager=True,
@@ -62,13 +65,14 @@ def apply(
     take_over: bool,
     namespace: str | None,
     request_id: str | None,
+    no_payload_check: bool,
 ) -> None:
     """Create or update the jobs of TOML, YAML or JSON files.
 
     The files declare jobs, workflows, calendars and limits by name; - reads standard input. Everything is validated
     before anything changes. Settings that a file omits are reset to their defaults. Paused jobs stay paused, and
     finished one-off jobs do not run again. With --prune, pass all files of the application, because whatever they do
-    not declare is removed.
+    not declare is removed. A job with `hosts` becomes one job for each host; see `raftsched hosts`.
 
     \b
     Example of a file:
@@ -86,7 +90,7 @@ def apply(
         # With a repeated --namespace, --prune could remove the resources of a namespace that the user did not mean.
         refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
-        manifest = Manifest(files)
+        manifest = Manifest(files, checks_shell_payloads=not no_payload_check)
         application, resources = manifest.top_level("application"), manifest.resources
         if (prune or take_over) and not application:
             message = f"{files[0]}: --prune and --take-over need the key `application` at the top of a file"

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -47,7 +48,7 @@ YAML = Format(yaml_reader.outline, yaml_reader.documents)
 _FORMATS = {".json": JSON, ".jsonc": JSON, ".toml": TOML, ".yaml": YAML, ".yml": YAML}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Document:
     """A parsed JSON or TOML file, or one document of a YAML file. `number` counts a file's documents from 0."""
 
@@ -56,6 +57,11 @@ class Document:
     format: Format
     number: int
     content: Any
+
+    @cached_property
+    def as_written(self) -> Any:
+        """The content, in which the scalar of each key is the string that spells it. Only TOML's reader types them."""
+        return toml_reader.as_written(self.text) if self.format is TOML else self.content
 
     def locate(self, key_path: KeyPath) -> str:
         """Returns "file:line" for the value at `key_path`, such as ("jobs", "nightly", "cron").

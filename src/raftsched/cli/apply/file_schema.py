@@ -10,7 +10,9 @@ from datetime import date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from raftsched.cli.apply.hosts import HOSTS, JobOnHosts, check_settings
 from raftsched.cli.apply.outline import KeyPath, path_of
+from raftsched.cli.apply.payload_checks import warn_about_content_type
 from raftsched.cli.apply.raw_values import SharedMapping
 from raftsched.cli.apply.value_types import (
     ANY_JSON,
@@ -115,7 +117,7 @@ EDGES = {
     "depends_on": list_of(TEXT).then(list).with_description("The upstream steps that this step waits for."),
     "rule": choice(DependencyRule).with_description("The outcomes of the upstream steps that let this step run."),
 }
-_JOB = table(JOB_FIELDS, required=["handler"])
+_JOB = table(JOB_FIELDS | {"hosts": HOSTS}, required=["handler"])
 _NODE = table(JOB_FIELDS | EDGES, required=["handler"])
 _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["start", "end"])
 
@@ -138,7 +140,9 @@ def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = F
         given["more_crons"] = (*more, *given.get("more_crons", ()))
     if isinstance(given.get("run_at"), timedelta) and "delay" not in given:
         given["delay"] = given.pop("run_at")
-    return JobSpec(**given)
+    job = JobSpec(**given)
+    warn_about_content_type(job, key_path)
+    return job
 
 
 def _scheduled(value_type: ValueType, value: Any, key_path: KeyPath) -> dict[str, Any]:
@@ -190,11 +194,17 @@ def _applicable_settings(given: dict[str, Any], inherited: Collection[str], key_
     return {key: value for key, value in given.items() if key not in dropped}
 
 
-def _job(value: Any, key_path: KeyPath) -> JobSpec:
-    return job_spec({**_scheduled(_JOB, value, key_path), "name": key_path[-1]}, key_path)
+def _job(value: Any, key_path: KeyPath) -> JobSpec | JobOnHosts:
+    given = {**_scheduled(_JOB, value, key_path), "name": key_path[-1]}
+    if not (hosts := given.pop("hosts", ())):
+        return job_spec(given, key_path)
+    check_settings(given, key_path)
+    return JobOnHosts(job_spec(given, key_path), hosts)
 
 
 def _node(value: Any, key_path: KeyPath) -> Node:
+    if isinstance(value, dict) and "hosts" in value:
+        raise InvalidValue((*key_path, "hosts"), "a step runs on one queue; declare a step for each host, with `queue`")
     given = _scheduled(_NODE, value, key_path)
     edges = {key: given.pop(key) for key in EDGES if key in given}
     return Node(str(key_path[-1]), job_spec(given, key_path), **edges)
@@ -247,7 +257,7 @@ FILE = table(
         "$schema": TEXT,
         "application": TEXT.with_description("The owner of these resources. --prune needs it."),
         "namespace": TEXT.with_description("The namespace of the application and its resources."),
-        "jobs": resources(ValueType(table(_SHARED, required=["handler"]).schema, _job)),
+        "jobs": resources(ValueType(table(_SHARED | {"hosts": HOSTS}, required=["handler"]).schema, _job)),
         "workflows": resources(table(_WORKFLOW, required=["nodes"])),
         "calendars": resources(table(_CALENDAR)),
         "limits": table({scope: resources(table(fields)) for scope, fields in _SCOPES.items()}),

@@ -6,17 +6,23 @@ It also maps the cluster's errors about a resource back to the file and line tha
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import reduce
 from itertools import islice
+from operator import getitem
 from pathlib import Path
 from typing import Any
 
 from raftsched.cli.apply.documents import TOML, Document, read_documents
 from raftsched.cli.apply.file_schema import FILE
+from raftsched.cli.apply.hosts import JobOnHosts
 from raftsched.cli.apply.outline import KeyPath, ParseError, path_of
+from raftsched.cli.apply.payload_checks import checked_shell_job
 from raftsched.cli.apply.value_types import InvalidValue
 from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
+from raftsched.model.limits import APPLY_MAX_RESOURCES, BATCH_MAX_BYTES
 
 Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec
 
@@ -30,19 +36,35 @@ _MAX_DAYS = 1_400_000
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
+    """A resource, and the place that declares it. The job of a host also has that host's position in `hosts`."""
+
     resource: Resource
     document: Document
     key_path: KeyPath
+    host: int | None = None
+
+    @property
+    def name_path(self) -> KeyPath:
+        """The place that gives the resource its name."""
+        return self.key_path if self.host is None else (*self.key_path, "hosts", self.host)
 
 
 class Manifest:
-    """The combined content of all files of one `apply`. The constructor reads them, and raises Failure on any error."""
+    """The combined content of all files of one `apply`. The constructor reads them, and raises Failure on any error.
 
-    def __init__(self, files: Sequence[Path]) -> None:
+    Without `checks_shell_payloads`, `shell.run` is a handler like any other.
+    """
+
+    def __init__(self, files: Sequence[Path], *, checks_shell_payloads: bool = True) -> None:
+        self._checks_shell_payloads = checks_shell_payloads
         # Maps "application" and "namespace" to the value, and to the first document that sets it.
         self._top_level: dict[str, tuple[str, Document]] = {}
+        # The resources by their kind and name, such as ("jobs", "db1/backup").
         self._entries: dict[KeyPath, _Entry] = {}
+        # The document that has each declaration, by its key path, such as ("jobs", "backup").
+        self._declared_in: dict[KeyPath, Document] = {}
         self._days = 0
+        self._expanded_bytes = 0
         for file in dict.fromkeys(files):
             try:
                 documents = read_documents(file)
@@ -80,7 +102,7 @@ class Manifest:
         for part in re.findall(r"[^.[\]]+", re.sub(r"\.(cron|interval)\.", ".", found[4])):
             if part not in _WRAPPERS:
                 key_path += (int(part) if part.isdecimal() else _KEYS.get(part, part),)
-        return _with_location(failure, entry.document, key_path)
+        return _with_location(failure, entry.document, entry.name_path if key_path == entry.key_path else key_path)
 
     def _add(self, document: Document) -> None:
         content = FILE.read(document.content, ())
@@ -93,18 +115,58 @@ class Manifest:
                     raise InvalidValue(
                         (key,), f"differs from {first!r} in {source.locate((key,))}; apply the two separately"
                     )
-        for key_path, resource in self._resources(defaultdict(dict, content)):
-            if key_path in self._entries:
-                raise InvalidValue(
-                    key_path, f"is already defined in {self._entries[key_path].document.locate(key_path)}"
-                )
-            self._entries[key_path] = _Entry(resource, document, key_path)
+        for key_path, declared in self._declarations(defaultdict(dict, content), document):
+            if key_path in self._declared_in:
+                raise InvalidValue(key_path, f"is already defined in {self._declared_in[key_path].locate(key_path)}")
+            self._declared_in[key_path] = document
+            if isinstance(declared, JobOnHosts):
+                self._expand(declared, document, key_path)
+            else:
+                self._add_entry(key_path, _Entry(declared, document, key_path))
 
-    def _resources(self, content: dict[str, Any]) -> Iterator[tuple[KeyPath, Resource]]:
+    def _expand(self, declared: JobOnHosts, document: Document, key_path: KeyPath) -> None:
+        """Adds the job of each host. The limits are checked first, because a small file can declare millions."""
+        self._expanded_bytes += declared.least_bytes()
+        if len(self._entries) + len(declared.hosts) > APPLY_MAX_RESOURCES:
+            problem = f"with a job for each host, there are more than {APPLY_MAX_RESOURCES:,} resources, the limit"
+            raise InvalidValue((*key_path, "hosts"), problem)
+        if self._expanded_bytes > BATCH_MAX_BYTES:
+            problem = (
+                f"with a job for each host, there are more than {BATCH_MAX_BYTES >> 20} MiB of settings, the limit"
+            )
+            raise InvalidValue((*key_path, "hosts"), problem)
+        for position, job in enumerate(declared.jobs()):
+            self._add_entry(("jobs", job.name or ""), _Entry(job, document, key_path, position))
+
+    def _add_entry(self, identity: KeyPath, entry: _Entry) -> None:
+        if (other := self._entries.setdefault(identity, entry)) is not entry:
+            where = other.document.locate(other.name_path)
+            raise InvalidValue(entry.name_path, f"the job {str(identity[-1])[:300]!r} is already defined in {where}")
+
+    def _checked(self, job: JobSpec, document: Document, key_path: KeyPath) -> JobSpec:
+        if job.handler != SHELL_HANDLER or not self._checks_shell_payloads:
+            return job
+        try:
+            return checked_shell_job(job, reduce(getitem, key_path, document.as_written).get("payload"), key_path)
+        except InvalidValue as error:
+            advice = f"if {SHELL_HANDLER} is your application's own handler, pass --no-payload-check"
+            failure = Failure(str(error), exit_code=USAGE, reason="INVALID_FIELD", advice=advice)
+            raise _with_location(failure, document, error.key_path) from None
+
+    def _declarations(
+        self, content: dict[str, Any], document: Document
+    ) -> Iterator[tuple[KeyPath, Resource | JobOnHosts]]:
         for name, job in content["jobs"].items():
-            yield ("jobs", name), job
+            if isinstance(job, JobOnHosts):
+                yield ("jobs", name), replace(job, job=self._checked(job.job, document, ("jobs", name)))
+            else:
+                yield ("jobs", name), self._checked(job, document, ("jobs", name))
         for name, given in content["workflows"].items():
-            yield ("workflows", name), WorkflowSpec(name, [*given["nodes"].values()], adopt_id=given.get("adopt_id", 0))
+            nodes = [
+                replace(node, job=self._checked(node.job, document, ("workflows", name, "nodes", step)))
+                for step, node in given["nodes"].items()
+            ]
+            yield ("workflows", name), WorkflowSpec(name, nodes, adopt_id=given.get("adopt_id", 0))
         for name, given in content["calendars"].items():
             days = tuple(islice(given.get("dates", ()), _MAX_DAYS + 1 - self._days))
             self._days += len(days)

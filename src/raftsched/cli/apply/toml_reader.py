@@ -20,6 +20,10 @@ _TOKEN = re.compile(
     rf"(?P<comments>(?:#[^\n]*+\s*+)++)|{_LONG_STRING}|[][{{}}]"
     rf"|(?P<word>(?:{_PART.pattern})(?:[ \t]*+\.[ \t]*+(?:{_PART.pattern}))*+)(?P<key>[ \t]*+=)?"
 )
+# Matches the value of a key if it is a number, a boolean or a time. It passes over comments and strings.
+_BARE_VALUE = re.compile(
+    rf"""#[^\n]*+|{_LONG_STRING}|"(?:[^"\\\n]++|\\.)*+"|'[^'\n]*+'|=[ \t]*+(?P<bare>[\w:.+-]++(?: \d[\w:.+-]*+)?)"""
+)
 _FIRST_LINES = re.compile(r"""^(\[[\w"'. -]+\]\s*$|[\w"'.-]+\s*=)""", re.MULTILINE)
 # Maps patterns for the start of tomllib's error messages to a hint for the user.
 _HINTS = {
@@ -93,3 +97,8 @@ def documents(text: str) -> Iterator[Any]:
         line = re.search(r"at line (\d+)", str(error))
         advice = next((f"; {words}" for cause, words in _HINTS.items() if re.match(cause, str(error))), "")
         raise ParseError(f"not TOML: {error}{advice}", int(line[1]) if line else 0) from None
+
+
+def as_written(text: str) -> Any:
+    """Parses valid TOML again, with each key's number, boolean or time as the string that spells it: "0o22"."""
+    return tomllib.loads(_BARE_VALUE.sub(lambda found: f'="{found["bare"]}"' if found["bare"] else found[0], text))

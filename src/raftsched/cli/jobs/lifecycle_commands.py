@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.apply.payload_checks import warn_about_payload
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
@@ -202,11 +203,21 @@ def trigger(
             refuse_overlap=refuse_overlap,
             request_id=request_id,
         )
+        if given is not None:
+            _check_payload(client, job, given)
         if not started.skipped:
             _warn_of_unfinished(connection, client, job, started)
     if not connection.as_json:
         click.echo(f"job {job} {_describe_trigger(started)}")
     finish_command(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
+
+
+def _check_payload(client: SyncClient, job: int | str, payload: bytes) -> None:
+    try:
+        warn_about_payload(client.get(job).handler, payload)
+    except RaftschedError as error:
+        # The trigger has succeeded, so the command must not fail.
+        warn(f"the payload was not checked, because the job could not be read: {error}")
 
 
 def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | str, started: Triggered) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from raftsched.cli.apply.payload_checks import warn_about_payload
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
@@ -121,6 +122,8 @@ def update(
         raise click.UsageError("nothing to change: name at least one setting")
     with connection.client() as client:
         before, after = _update(client, job_id, etag, changes)
+    if "payload" in changes or handler is not None:
+        warn_about_payload(after.handler, changes.get("payload", before.payload) or b"")
     if connection.as_json:
         print_json(after)
         return

@@ -1,5 +1,6 @@
 """Parses the JSON file of `workflow create` into steps. Each step's job has the fields of the SDK's JobSpec."""
 
+from dataclasses import replace
 from typing import Any
 
 from raftsched.cli.apply import json_reader
@@ -13,9 +14,11 @@ from raftsched.cli.apply.outline import (
     path_of,
     refuse_fence,
 )
+from raftsched.cli.apply.payload_checks import checked_shell_job
 from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table, warn_at
 from raftsched.cli.parsing.text_files import has_undecoded, with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
 from raftsched.saved_text import decode_text
@@ -84,9 +87,24 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     if not isinstance(nodes, list) or len(document) != 1:
         raise ValueError('must be an object with "nodes", a list, and nothing else')
     try:
-        return list(_NODES.read(nodes, ("nodes",)))
+        steps: list[Node] = list(_NODES.read(nodes, ("nodes",)))
     except InvalidValue as error:
         raise BadField(path_of(error.key_path), str(error)) from None
+    if any(step.job.handler == SHELL_HANDLER for step in steps):
+        written = json_reader.parse(text, is_typed=False)["nodes"]
+        steps = [_checked(step, written[at]["job"].get("payload"), at) for at, step in enumerate(steps)]
+    return steps
+
+
+def _checked(step: Node, written_payload: Any, position: int) -> Node:
+    """Returns the step with its shell variables as strings, or warns that a shell worker cannot run it."""
+    if step.job.handler != SHELL_HANDLER:
+        return step
+    try:
+        return replace(step, job=checked_shell_job(step.job, written_payload, ("nodes", position, "job")))
+    except InvalidValue as error:
+        warn_at(error.key_path)(f"a shell worker cannot run this step: {error}")
+        return step
 
 
 def _document(text: str) -> Any:

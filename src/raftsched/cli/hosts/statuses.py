@@ -1,0 +1,156 @@
+"""Decides how the latest tick of each job went, from the lists of jobs, workers and queues.
+
+`dashboard/lib/host-status.js` has the same rules, and `tests/dashboard/test_hosts.py` compares the two.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from enum import StrEnum
+
+from raftsched.cli.hosts.labels import HOST_LABEL
+from raftsched.client import Job, JobState, Run, RunOutcome, WorkerStatus
+
+# The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
+RECENT_RUNS = 4
+_INTENDED_SKIPS = ("calendar", "updated", "not_needed")
+_SKIP_REASONS = {
+    "overlap": "the previous run had not finished",
+    "start_deadline": "no worker took it before its start deadline",
+    "catch_up": "its time was missed",
+    "paused": "the job was paused",
+    "upstream": "its upstreams did not meet the dependency rule",
+}
+
+
+class Status(StrEnum):
+    """The statuses in the order of the list. Those before WAITING are problems."""
+
+    FAILED = "FAILED"
+    RETRYING = "RETRYING"
+    ABSENT = "ABSENT"
+    NO_WORKER = "NO_WORKER"
+    SKIPPED = "SKIPPED"
+    CANCELLED = "CANCELLED"
+    PAUSED = "PAUSED"
+    WAITING = "WAITING"
+    RUNNING = "RUNNING"
+    NO_RUN = "NO_RUN"
+    SUCCEEDED = "SUCCEEDED"
+
+
+_RANKS = {status: rank for rank, status in enumerate(Status)}
+_STATUS_OF_OUTCOME = {
+    RunOutcome.DEAD_LETTER: Status.FAILED,
+    RunOutcome.FAILED: Status.RETRYING,
+    RunOutcome.CANCELLED: Status.CANCELLED,
+    RunOutcome.LEASED: Status.RUNNING,
+    RunOutcome.RUNNING: Status.RUNNING,
+    RunOutcome.SUCCEEDED: Status.SUCCEEDED,
+}
+_Finding = tuple[Status, str]
+
+
+@dataclass(frozen=True, slots=True)
+class HostStatus:
+    """One job's line. `status` is the most serious finding, and `detail` has all findings in words.
+
+    `scheduled_for` is the time of the latest tick, whether it ran or not, and `execution_id` the latest run.
+    """
+
+    host: str
+    job_id: int
+    job_name: str
+    status: Status
+    is_problem: bool
+    detail: str
+    scheduled_for: datetime | None
+    execution_id: int | None
+    next_run_time: datetime | None
+
+
+def host_statuses(
+    jobs: Iterable[Job], workers: Iterable[WorkerStatus] | None, paused_queues: Collection[str]
+) -> list[HostStatus]:
+    """Returns the status of each job that is not cancelled, problems first. `workers` is None if they are unknown."""
+    by_queue: dict[str, list[WorkerStatus]] = defaultdict(list)
+    for worker in workers or ():
+        for queue in worker.queues:
+            by_queue[queue].append(worker)
+    # A finished job keeps its name when a successor takes it, so only the newest job of each name counts.
+    newest = {(job.namespace, job.name or job.id): job for job in sorted(jobs, key=lambda job: job.id)}
+    statuses = [
+        _status(job, None if workers is None else by_queue[job.queue], is_queue_paused=job.queue in paused_queues)
+        for job in newest.values()
+        if job.cancel_time is None
+    ]
+    return sorted(statuses, key=lambda one: (_RANKS[one.status], one.host, one.job_name))
+
+
+def _status(job: Job, workers: list[WorkerStatus] | None, *, is_queue_paused: bool) -> HostStatus:
+    # The replay of an earlier tick is the newest execution, but must not hide the latest tick.
+    executions = (run for run in job.recent_runs if not run.skip_reason)
+    run = max(executions, key=lambda run: run.scheduled_for, default=job.last_run)
+    skip = _latest_skip(job, run)
+    findings: list[_Finding] = []
+    # An execution that misses its start deadline is cancelled, and the skip gives the reason.
+    if run and not (skip and run.outcome is RunOutcome.CANCELLED and not run.attempt):
+        findings.append((_STATUS_OF_OUTCOME.get(run.outcome, Status.WAITING), _describe(run)))
+    if skip:
+        reason = _SKIP_REASONS.get(skip.skip_reason, skip.skip_reason)
+        findings.append((Status.SKIPPED, f"the latest tick was skipped: {reason}"))
+    if not findings:
+        findings.append((Status.NO_RUN, "its runs are no longer kept" if job.last_execution_id else "not due yet"))
+    latest = findings[0][0]
+    if job.state is JobState.PAUSED:
+        findings.append((Status.PAUSED, "the job is paused" + (f": {job.pause_note}" if job.pause_note else "")))
+    if job.next_run_time or latest in (Status.WAITING, Status.RETRYING, Status.RUNNING):
+        if is_queue_paused:
+            findings.append((Status.PAUSED, "its queue is paused"))
+        if workers is not None:
+            findings += _worker_findings(job, workers, is_running=latest is Status.RUNNING)
+    findings.sort(key=lambda finding: _RANKS[finding[0]])
+    status, tick = findings[0][0], skip or run
+    return HostStatus(
+        host=job.labels.get(HOST_LABEL) or job.queue,
+        job_id=job.id,
+        job_name=job.name or "",
+        status=status,
+        is_problem=_RANKS[status] < _RANKS[Status.WAITING],
+        detail="" if status in (Status.RUNNING, Status.SUCCEEDED) else "; ".join(words for _, words in findings),
+        scheduled_for=tick.scheduled_for if tick else None,
+        execution_id=run.execution_id if run else None,
+        next_run_time=job.next_run_time,
+    )
+
+
+def _latest_skip(job: Job, run: Run | None) -> Run | None:
+    """Returns the newest unintended skip, unless `run` is of a later tick."""
+    skip = next((one for one in job.recent_runs if one.skip_reason and one.skip_reason not in _INTENDED_SKIPS), None)
+    if skip is None or run is None or skip.scheduled_for > run.scheduled_for:
+        return skip
+    return skip if skip.scheduled_for == run.scheduled_for and run.outcome is RunOutcome.CANCELLED else None
+
+
+def _describe(run: Run) -> str:
+    match run.outcome:
+        case RunOutcome.DEAD_LETTER | RunOutcome.FAILED:
+            return run.error or "the last run failed"
+        case RunOutcome.CANCELLED:
+            return "the last run was cancelled"
+        case RunOutcome.SUCCEEDED:
+            return "the last run succeeded"
+        case RunOutcome.LEASED | RunOutcome.RUNNING:
+            return "a run is in progress"
+    return "a run is waiting"
+
+
+def _worker_findings(job: Job, workers: list[WorkerStatus], *, is_running: bool) -> list[_Finding]:
+    suitable = [worker for worker in workers if not worker.handlers or job.handler in worker.handlers]
+    # A worker that was started after a crash does not bring back the run of its absent predecessor.
+    if is_running and any(worker.absent_since for worker in suitable):
+        return [(Status.ABSENT, "a worker of its queue has lost contact during a run")]
+    if any(not worker.absent_since and (is_running or not worker.draining) for worker in suitable):
+        return []
+    return [(Status.NO_WORKER, f"no worker takes {job.handler} from the queue {job.queue}")]

@@ -1,0 +1,90 @@
+"""`raftsched hosts` against a real node, whose only worker serves the host "shell"."""
+
+import json
+from typing import Any
+
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
+
+FILE = """
+application: fleet
+jobs:
+  backup:
+    handler: shell.run
+    hosts: [{hosts}]
+    every: 30d
+    start: in 9d
+    retry: {{max_attempts: 1}}
+    payload: {{command: "{command}"}}
+"""
+
+
+class Fleet:
+    def __init__(self, cli: CommandLine, namespace: str) -> None:
+        self._cli, self._place = cli, ("--namespace", namespace)
+
+    def apply(self, *hosts: str, command: str = "true") -> dict[str, str]:
+        file = FILE.format(hosts=", ".join(hosts), command=command).encode()
+        results = self._cli.document("apply", "-", "--prune", *self._place, given=file)["results"]
+        return {one["name"]: one["outcome"] for one in results}
+
+    def job(self, *arguments: str) -> None:
+        self._cli.text("job", *arguments, *self._place)
+
+    def lines(self, *arguments: str) -> list[Any]:
+        result = self._cli.run("--json", "hosts", *arguments, *self._place)
+        document = json.loads(result.stdout)
+        assert result.exit_code == bool(document["problems"])
+        return list(document["jobs"])
+
+    def wait_for(self, status: str) -> Any:
+        return until(lambda: (line := self.lines("backup")[0])["status"] == status and line, f"the status {status}")
+
+
+def test_adding_or_removing_a_host_changes_only_its_job(cli: CommandLine) -> None:
+    fleet = Fleet(cli, "hosts-changed")
+    fleet.apply(SHELL_QUEUE, "gone")
+    assert fleet.apply(SHELL_QUEUE, "web1") == {
+        "shell/backup": "UNCHANGED",
+        "web1/backup": "CREATED",
+        "gone/backup": "PRUNED",
+    }
+    assert [(one["host"], one["status"]) for one in fleet.lines("backup")] == [
+        ("web1", "NO_WORKER"),
+        ("shell", "NO_RUN"),
+    ]
+    assert [one["job_name"] for one in fleet.lines("--host", "web1")] == ["web1/backup"]
+    assert "1 no worker, 1 no run" in cli.run("hosts", "--namespace", "hosts-changed").stdout
+    assert cli.failure("hosts", "bakup", "--namespace", "hosts-changed")[0] == 3
+    other = FILE.format(hosts="db1,\n      web1", command="true").replace("fleet", "other").encode()
+    _, error = cli.failure("apply", "-", "--namespace", "hosts-changed", given=other)
+    assert error["message"].startswith("-:7: jobs.backup.hosts[1]: ")
+
+
+def test_the_status_follows_the_latest_tick(cli: CommandLine) -> None:
+    fleet = Fleet(cli, "hosts-ticks")
+    fleet.apply(SHELL_QUEUE, command="seq 100; echo No space left; exit 2")
+    fleet.job("trigger", "shell/backup")
+    assert fleet.wait_for("FAILED")["detail"].endswith("No space left")
+    fleet.apply(SHELL_QUEUE)
+    fleet.job("trigger", "shell/backup")
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
+    fleet.job("pause", "shell/backup", "--note", "moving")
+    assert fleet.wait_for("PAUSED")["detail"] == "the job is paused: moving; the last run succeeded"
+    fleet.job("resume", "shell/backup")
+    fleet.job("trigger", "shell/backup", "--payload", '{"command": "exec sleep 600"}')
+    running = fleet.wait_for("RUNNING")
+    fleet.job("trigger", "shell/backup")
+    assert "the previous run had not finished" in fleet.wait_for("SKIPPED")["detail"]
+    cli.text("execution", "cancel", str(running["execution_id"]))
+
+
+def test_a_missed_start_deadline_is_named(cli: CommandLine) -> None:
+    fleet = Fleet(cli, "hosts-deadline")
+    fleet.job(
+        "create", "h", "--name", "down/a", "--queue", "down", "--label", "declared-as=backup", "--start-deadline=1s"
+    )
+    assert (
+        fleet.wait_for("SKIPPED")["detail"]
+        == "the latest tick was skipped: no worker took it before its start deadline"
+    )
