@@ -6,6 +6,8 @@ the text. Access tokens, webhook secrets and private keys are also recognized by
 A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
 "key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
 
+The secrets that a shell worker gives to commands are not registered. `StreamMask` masks them in the commands' output.
+
 Only a process's own settings are registered. An API caller who could register text could erase it from the logs.
 """
 
@@ -122,6 +124,61 @@ def mask_strong(text: str) -> str:
     Otherwise a caller could test guesses of a weak password, by looking at which of them come back masked.
     """
     return _masked(text, [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label])
+
+
+def written_forms(secret: str) -> set[bytes]:
+    """Returns the secret as it is, and as URLs, JSON, HTML, Python, Base64 and a shell's trace write it."""
+    encoded = secret.encode(errors="surrogateescape")
+    in_json = json.dumps(secret)[1:-1], json.dumps(secret, ensure_ascii=False)[1:-1]
+    in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)
+    in_shells = secret.replace("'", r"'\''"), secret.replace("'", "'\"'\"'")
+    texts = secret, *in_json, in_json[0].replace("/", r"\/"), *in_urls, *in_shells, html.escape(secret)
+    forms = {text.encode(errors="surrogateescape") for text in (*texts, repr(secret)[1:-1])}
+    # The last character of Base64 may depend on the byte that follows the secret.
+    in_base64 = base64.b64encode(encoded)[: len(encoded) * 4 // 3]
+    return forms | {in_base64} if len(in_base64) >= 8 else forms
+
+
+class StreamMask:
+    """Masks secrets in bytes that arrive in chunks. The result does not depend on where the chunks end.
+
+    Invariant: `_held` is the longest end of the input that may yet become a secret. Its first `_covered` bytes belong
+    to an earlier secret, whose mask has been returned.
+    """
+
+    def __init__(self, secrets: Iterable[bytes]) -> None:
+        self._secrets = [secret for secret in secrets if secret]
+        self._held = b""
+        self._covered = 0
+
+    def feed(self, chunk: bytes, *, is_last: bool = False) -> bytes:
+        """Returns the next part of the masked stream."""
+        data = self._held + chunk
+        cut = min((_start_of_unfinished(secret, data) for secret in self._secrets if not is_last), default=len(data))
+        spans = sorted(span for secret in self._secrets for span in _occurrences(secret, data) if span[0] < cut)
+        pieces: list[bytes] = []
+        position = self._covered
+        for start, end in spans:
+            if start >= position:
+                pieces += data[position:start], MASK.encode()
+            position = max(position, end)
+        self._held, self._covered = data[cut:], max(position - cut, 0)
+        return b"".join((*pieces, data[position:cut]))
+
+
+def _occurrences(secret: bytes, data: bytes) -> Iterator[tuple[int, int]]:
+    start = -1
+    while (start := data.find(secret, start + 1)) >= 0:
+        yield start, start + len(secret)
+
+
+def _start_of_unfinished(secret: bytes, data: bytes) -> int:
+    """Returns the first position from which the rest of `data` is a proper prefix of the secret."""
+    start = max(len(data) - len(secret), -1)
+    while (start := data.find(secret[:1], start + 1)) >= 0:
+        if secret.startswith(data[start:]):
+            return start
+    return len(data)
 
 
 def _found_in(text: str) -> list[_Spelling]:

@@ -298,6 +298,29 @@ def reap(target: int) -> bool:
         return False
 
 
+def fork() -> int:
+    if sys.platform == "win32":
+        raise NotImplementedError
+    return os.fork()
+
+
+@functools.cache
+def process_table() -> str | None:
+    """Returns the directory of Linux that lists the processes, unless it is missing or shows another PID namespace."""
+    with contextlib.suppress(OSError):
+        if sys.platform == "linux" and os.readlink("/proc/self") == str(os.getpid()):
+            return "/proc"
+    return None
+
+
+@functools.cache
+def boot_id() -> str:
+    """Returns a word that changes with each start of the machine; empty if the system does not tell."""
+    with contextlib.suppress(OSError):
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    return ""
+
+
 def first_zombie() -> int | None:
     """Returns an ended child of the calling thread, without reaping it. Only Linux can tell."""
     if sys.platform == "linux":
@@ -424,6 +447,17 @@ def set_nonblocking(pipe: int) -> None:
     if sys.platform == "win32":
         raise NotImplementedError
     os.set_blocking(pipe, False)
+
+
+def try_lock(descriptor: int) -> bool:
+    """Locks a file or directory, unless it is locked. The lock lasts until every copy of the descriptor is closed."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def sync_file(descriptor: int) -> None:

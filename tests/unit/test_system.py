@@ -31,7 +31,9 @@ def files_that_run_on(platform: str) -> list[Path]:
         return list(SOURCES)
     client = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())
     patterns = client["tool"]["hatch"]["build"]["hooks"]["custom"]["files"]
-    return sorted({path for pattern in patterns for path in PACKAGE.glob(pattern)} & SOURCES.keys())
+    # Nothing imports the supervisor. Only a shell worker starts it, and Windows refuses those.
+    runnable = SOURCES.keys() - {PACKAGE / "cli" / "worker" / "supervisor.py"}
+    return sorted({path for pattern in patterns for path in PACKAGE.glob(pattern)} & runnable)
 
 
 def mypy(platform: str, *arguments: object) -> subprocess.CompletedProcess[str]:

@@ -6,18 +6,21 @@ import os
 import re
 import sys
 from datetime import timedelta
+from pathlib import Path
 
 import click
 
 from raftsched import system
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.parsing.input_warnings import exposed_secret
-from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
+from raftsched.cli.parsing.values import DURATION, HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
+from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.cli.worker.bounded_exit import bounded_exit
+from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
-from raftsched.cli.worker.shell_handler import run_shell
-from raftsched.cli.worker.shell_payload import SHELL_HANDLER
+from raftsched.cli.worker.session_records import default_directory
+from raftsched.cli.worker.shell_worker import ShellWorker
 from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
@@ -25,8 +28,6 @@ from raftsched.client.worker.signals import surviving_sighup
 from raftsched.installation import needing_extra
 from raftsched.logs import LOG_FORMATS, LOG_LEVELS, event_formatter
 
-# Each shell command is a process, so the default concurrency is much lower than for coroutines.
-_SHELL_CONCURRENCY = 10
 _HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
 _URL_VARIABLE = "RAFTSCHED_HANDLER_URL"
 _SECRET_IN_URL = re.compile(r"//[^/]*@|\?")
@@ -46,6 +47,26 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
 @click.command("worker")
 @click.argument("application", required=False, metavar="[MODULE:APP]")
 @click.option("--shell", is_flag=True, help="Run the shell commands that jobs carry; read the warning above first.")
+@click.option(
+    "--env-file",
+    "env_files",
+    type=HomePath(path_type=Path),
+    multiple=True,
+    metavar="FILE",
+    help="With --shell: NAME=VALUE lines for every command, masked in its output; repeat for several.",
+)
+@click.option(
+    "--state-dir",
+    type=HomePath(path_type=Path),
+    metavar="DIRECTORY",
+    help="With --shell: where to record the session, for the next worker after a crash.  [default: STATE_DIRECTORY, "
+    "else ~/.local/state/raftsched]",
+)
+@click.option(
+    "--drain-in-background",
+    is_flag=True,
+    help="With --shell: exit soon after SIGTERM, while a child process lets the running commands finish.",
+)
 @click.option(
     "--http",
     "url",
@@ -116,6 +137,9 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
 def worker(
     application: str | None,
     shell: bool,
+    env_files: tuple[Path, ...],
+    state_dir: Path | None,
+    drain_in_background: bool,
     url: str | None,
     handlers: tuple[str, ...],
     headers: tuple[str, ...],
@@ -147,7 +171,7 @@ def worker(
     A shell job's payload is {"command": "df -h", "stdin": "", "env": {}, "user": null}. The command runs with $SHELL -c
     (or /bin/sh), in the user's home and with cron's minimal environment. Its output becomes the execution's result. A
     non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
-    kills the command and its child processes.
+    kills the command and all its descendants. See docs/shell-workers.md.
 
     With --http the worker posts each payload to URL. A 2xx response completes the execution. A 5xx response, or no
     response, causes a retry. Most 4xx responses fail it permanently. See docs/http-handlers.md.
@@ -169,6 +193,8 @@ def worker(
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
         if url is None and (handlers or headers or timeout_ms is not None):
             raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
+        if not shell and (env_files or state_dir or drain_in_background):
+            raise Failure("--env-file, --state-dir and --drain-in-background go with --shell", exit_code=USAGE)
         if reload and not application:
             raise Failure("--reload goes with MODULE:APP", exit_code=USAGE)
         if (max_jobs_per_process or max_memory) and not application:
@@ -189,7 +215,9 @@ def worker(
         if url is not None:
             app = _http_worker(connection, url, handlers, headers, timeout_ms)
         else:
-            app = _shell_worker(connection) if shell else _load(application or "")
+            app = _shell_worker(connection, env_files, state_dir) if shell else _load(application or "")
+        if drain_in_background:
+            continue_in_child(app)
         if trace:
             enable_tracing(export=True)
         if connection.nodes:
@@ -260,12 +288,13 @@ def _load(application: str) -> Worker:
     return app
 
 
-def _shell_worker(connection: Connection) -> Worker:
+def _shell_worker(connection: Connection, env_files: tuple[Path, ...], state_dir: Path | None) -> Worker:
     # Each fork is followed at once by exec, so gRPC's fork support is not needed, and would only log warnings.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-    app = Worker(connection.addresses, concurrency=_SHELL_CONCURRENCY)
-    app.handler(SHELL_HANDLER)(run_shell)
-    return app
+    try:
+        return ShellWorker(connection.addresses, EnvFiles(env_files), state_dir or default_directory())
+    except BadEnvFile as error:
+        raise Failure(f"--env-file: {error}", exit_code=USAGE) from None
 
 
 def _http_worker(

@@ -1,27 +1,39 @@
 """The handler `shell.run`: runs the command in a job's payload on the worker's machine."""
 
+import asyncio
 import codecs
 import logging
+import math
+import time
 
+from raftsched.cli.worker.env_files import Variables
 from raftsched.cli.worker.shell_payload import read_payload
-from raftsched.cli.worker.shell_process import UserRefused, account_for, run_command
+from raftsched.cli.worker.shell_process import CommandStopped, Limits, UserRefused, account_for, run_command
 from raftsched.client import Context, PlainFailure
 from raftsched.client.transport.token import SHELL_JOB_VARIABLE
+from raftsched.client.worker.leases import stop_by_s
 
 log = logging.getLogger("raftsched.cli.shell_handler")
 
+# A worker that is running notices the end of a lease or a run timeout within this time, and cancels the handler.
+_WORKER_NOTICES_S = 2.0
 
-async def run_shell(context: Context, payload: bytes) -> bytes:
-    """Runs the command and returns its output. A non-zero exit status fails the attempt with the end of the output."""
+
+async def run_shell(context: Context, payload: bytes, variables: Variables, record: int | None) -> bytes:
+    """Runs the command and returns its output. A non-zero exit status fails the attempt with the end of the output.
+
+    `variables` come from the worker's environment files. `record` is the descriptor of the session's record.
+    """
     try:
         shell = read_payload(payload)
         account = account_for(shell.user)
     except (ValueError, UserRefused) as error:
         raise PlainFailure(str(error), permanent=True) from error
     about = {"execution": context.execution_id, "job": context.job_id, "attempt": context.attempt, "user": account.name}
-    log.info("shell command begins", extra={**about, "command": shell.command})
+    log.info("shell command begins", extra={**about, "command": variables.mask(shell.command)})
+    given = variables.values | shell.env
     environment = {
-        **shell.env,
+        **given,
         **{name.upper(): value for name, value in context.trace_headers.items()},
         "RAFTSCHED_JOB_ID": str(context.job_id),
         "RAFTSCHED_EXECUTION_ID": str(context.execution_id),
@@ -29,12 +41,13 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
         "RAFTSCHED_TOKEN": str(context.token),
         "RAFTSCHED_IDEMPOTENCY_KEY": context.idempotency_key,
     }
-    # In a shell job, RAFTSCHED_TOKEN holds the fencing token. If the payload sets that variable to an access token, the
+    # In a shell job, RAFTSCHED_TOKEN holds the fencing token. If that variable was set to an access token, the
     # command gets it in SHELL_JOB_VARIABLE instead, which the SDKs read inside shell jobs.
-    if access_token := shell.env.get("RAFTSCHED_TOKEN"):
+    if access_token := given.get("RAFTSCHED_TOKEN"):
         environment[SHELL_JOB_VARIABLE] = access_token
     notes, decode = context.open_notes(), codecs.getincrementaldecoder("utf-8")("replace").decode
     notes.keeps_output_on_success = True
+    left_s = math.inf if context.deadline is None else context.deadline.timestamp() - time.time()
     try:
         end = await run_command(
             shell.command,
@@ -42,9 +55,16 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
             stdin=shell.stdin,
             environment=environment,
             on_output=lambda chunk: notes.write(decode(chunk, not chunk)),
+            secrets=variables.secrets,
+            limits=Limits(lambda: stop_by_s(context), time.monotonic() + left_s + _WORKER_NOTICES_S, record),
         )
+    except CommandStopped as stopped:
+        # If the worker was frozen, it is about to report the cause in its usual way, which for a lost lease costs no
+        # attempt.
+        await asyncio.sleep(_WORKER_NOTICES_S)
+        raise PlainFailure(f"the command was stopped, because {stopped}") from stopped
     except OSError as error:
-        raise PlainFailure(f"the command could not be started: {error}") from error
+        raise PlainFailure(f"the command could not be started: {variables.mask(str(error))}") from None
     about |= {"status": end.status, "output_bytes": end.output_bytes}
     log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
     if end.status != 0:

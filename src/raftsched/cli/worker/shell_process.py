@@ -1,17 +1,26 @@
 """Runs one shell command the way cron does: as a given user, in that user's home, with cron's minimal environment.
 
-The command gets its own session and process group, so that it can be killed together with everything it started.
+A supervisor process (supervisor.py) starts the command, so that it can be stopped together with everything it started,
+even without the worker.
 """
 
 import asyncio
 import contextlib
+import json
 import logging
+import math
 import os
 import signal
+import socket
+import subprocess
+import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import IO, Self
+from pathlib import Path
+from typing import IO, Any, Self
 
 from raftsched import masking, system
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
@@ -26,8 +35,11 @@ STOP_GRACE_S = 5.0
 # How long to wait for more output after the shell has exited. A daemon that it started may keep the pipe open forever.
 _OUTPUT_GRACE_S = 1.0
 
-# The interval between checks whether the signalled processes have ended.
-_POLL_S = 0.05
+# The bounds of the interval at which the supervisor is told when the lease ends. Near that end, it is told more often.
+_MIN_RENEWAL_S, _MAX_RENEWAL_S = 0.02, 1.0
+# A worker cancels a handler at most twice while it serves. A further cancellation means that it is exiting.
+_CANCELS_AT_EXIT = 3
+_SUPERVISOR = str(Path(__file__).with_name("supervisor.py"))
 
 _CHUNK_BYTES = 65_536
 
@@ -38,6 +50,26 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 class UserRefused(Exception):
     """The requested user does not exist, or this process is not allowed to switch to it."""
+
+
+class CommandStopped(Exception):
+    """The command was stopped, although its caller was not cancelled. The message says why."""
+
+
+@dataclass(frozen=True)
+class Limits:
+    """The times of `time.monotonic` at which the supervisor stops a command by itself.
+
+    `stop_by_s` returns the current end of the lease. `record` is the descriptor of the session's record
+    (session_records.py), which the supervisor keeps locked while the command runs.
+    """
+
+    stop_by_s: Callable[[], float] = lambda: math.inf
+    timeout_at_s: float = math.inf
+    record: int | None = None
+
+
+_NO_LIMITS = Limits()
 
 
 @dataclass(frozen=True)
@@ -110,12 +142,16 @@ async def run_command(
     stdin: str = "",
     environment: Mapping[str, str] | None = None,
     on_output: Callable[[bytes], None] = lambda _chunk: None,
+    secrets: Sequence[bytes] = (),
+    limits: Limits = _NO_LIMITS,
 ) -> CommandResult:
     """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
     `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
-    `on_output` is called with each chunk of output, and with b"" at the end. If the calling task is cancelled, the
-    command's process group gets SIGTERM, and SIGKILL after STOP_GRACE_S.
+    `on_output` is called with each chunk of output, and with b"" at the end. `secrets` are masked in all output.
+
+    If the calling task is cancelled, all the command's descendants get SIGTERM, and SIGKILL after STOP_GRACE_S or at a
+    second cancellation. The call ends only when they are gone. Raises CommandStopped at one of the `limits`.
     """
     variables = {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
     variables.update(environment or {})
@@ -123,57 +159,158 @@ async def run_command(
     home = variables["HOME"]
     has_home = await asyncio.to_thread(os.path.isdir, home)
     place = contextlib.nullcontext(home) if has_home else _empty_directory(account)
-    with place as directory, _Output(on_output) as output, _input_file(stdin) as given:
-        start = asyncio.create_subprocess_exec(
-            variables["SHELL"],
-            "-c",
-            command,
-            stdin=given,
-            stdout=output.write_end,
-            stderr=output.write_end,
-            env=variables,
-            cwd=directory,
-            start_new_session=True,
-            **system.switch_to(account),
-        )
-        starting = asyncio.create_task(start)
-        try:
-            # The start is shielded, because asyncio would kill only the shell on cancellation, and not the processes
-            # that it has already started.
-            process = await asyncio.shield(starting)
-            output.close_write_end()
-            status = await process.wait()
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(output.ended.wait(), _OUTPUT_GRACE_S)
-        except asyncio.CancelledError:
-            await _stop_group(await starting)
-            raise
+    with place as directory, _Output(on_output, secrets) as output:
+        process = {"args": [variables["SHELL"], "-c", command], "env": variables, "cwd": directory}
+        with _input_file(stdin) as given:
+            channel = _start_supervisor(given, output, limits.record)
+        supervision = _Supervision(output, limits)
+        running = asyncio.create_task(supervision.run(channel, process | system.switch_to(account)))
+        cancels = 0
+        while not running.done():
+            try:
+                await asyncio.wait([running])
+            except asyncio.CancelledError:
+                cancels += 1
+                supervision.stop(STOP_GRACE_S if cancels == 1 else 0)
+                if cancels == _CANCELS_AT_EXIT:
+                    running.cancel()
+                    raise
+        if cancels:
+            if not running.cancelled():
+                # How the command has ended no longer matters.
+                running.exception()
+            raise asyncio.CancelledError
+        status = running.result()
     return CommandResult(status, bytes(output.tail), output.seen)
 
 
-class _Output:
-    """A pipe that collects a command's output. `tail` keeps the last MAX_SMALL_RESULT_BYTES, and `seen` counts all.
+def _start_supervisor(given: IO[bytes], output: "_Output", record: int | None) -> socket.socket:
+    """Starts a supervisor, and returns the socket to it. The command travels there, since arguments are public."""
+    ours, theirs = socket.socketpair()
+    descriptors = [theirs.fileno(), output.read_end, -1 if record is None else record]
+    with theirs, contextlib.ExitStack() as on_error:
+        on_error.enter_context(ours)
+        supervisor = subprocess.Popen(
+            [sys.executable, "-I", "-S", f"-Xutf8={sys.flags.utf8_mode}", _SUPERVISOR, *map(str, descriptors)],
+            stdin=given,
+            stdout=output.write_end,
+            stderr=output.write_end,
+            pass_fds=[one for one in descriptors if one >= 0],
+            cwd="/",
+            start_new_session=True,
+        )
+        # asyncio's subprocesses are killed when their transport closes, but a supervisor may outlive the worker.
+        threading.Thread(target=supervisor.wait, name="raftsched-supervisor", daemon=True).start()
+        on_error.pop_all()
+    output.close_write_end()
+    return ours
 
-    asyncio's own pipes are not used: with them, Process.wait returns only once every writer has closed the pipe, which
-    a daemon may never do.
+
+class _Supervision:
+    """The worker's side of the dialogue with one supervisor. supervisor.py lists the messages."""
+
+    def __init__(self, output: "_Output", limits: Limits) -> None:
+        self._output = output
+        self._limits = limits
+        self._writer: asyncio.StreamWriter | None = None
+        self._renewal: asyncio.TimerHandle | None = None
+        # The order to stop; empty until `stop` is called.
+        self._stop: dict[str, float] = {}
+
+    def stop(self, kill_in_s: float) -> None:
+        self._stop = {"kill_in_s": kill_in_s}
+        self._send()
+
+    async def run(self, channel: socket.socket, process: dict[str, Any]) -> int:
+        """Returns the shell's exit status. Raises OSError and CommandStopped, as `run_command` does."""
+        reader, self._writer = await asyncio.open_connection(sock=channel)
+        start = {
+            "process": process,
+            "process_table": system.process_table(),
+            "boot": system.boot_id(),
+            "grace_s": STOP_GRACE_S,
+            "timeout_at_s": self._limits.timeout_at_s,
+        }
+        try:
+            self._send(start=start)
+            return await self._follow(reader)
+        finally:
+            if self._renewal is not None:
+                self._renewal.cancel()
+            self._writer.close()
+
+    async def _follow(self, reader: asyncio.StreamReader) -> int:
+        group = None
+        while message := await _receive(reader):
+            match message:
+                case {"started": int(pid)}:
+                    group = pid
+                case {"failed": str(why)}:
+                    raise OSError(why)
+                case {"exited": int(status)}:
+                    await self._output.wait_for_end()
+                    if not self._stop:
+                        return status
+                case {"surviving": list(processes)}:
+                    log.error(
+                        "a stopped command survives SIGKILL, and its run keeps its place until these processes end;"
+                        " under sudo, only root can kill them",
+                        extra={"processes": processes},
+                    )
+                case {"stopped": str(why)}:
+                    await self._output.wait_for_end()
+                    raise CommandStopped(why)
+        if group is None:
+            await self._output.wait_for_end()
+            raise OSError(f"its supervisor process ended: {self._output.tail.decode(errors='replace')[-1_000:]}")
+        system.kill_group(group)
+        raise CommandStopped("its supervisor process was killed")
+
+    def _send(self, **message: object) -> None:
+        """Sends a message with the current orders, and repeats the orders from then on."""
+        if self._writer is None or self._writer.is_closing():
+            return
+        stop_by_s = self._limits.stop_by_s()
+        self._writer.write(json.dumps({**message, **self._stop, "stop_by_s": stop_by_s}).encode() + b"\n")
+        if self._renewal is not None:
+            self._renewal.cancel()
+        left_s = stop_by_s - time.monotonic()
+        pause_s = min(max(left_s / 8, _MIN_RENEWAL_S), _MAX_RENEWAL_S) if left_s > 0 else _MAX_RENEWAL_S
+        self._renewal = asyncio.get_running_loop().call_later(pause_s, self._send)
+
+
+async def _receive(reader: asyncio.StreamReader) -> Any:
+    """Returns the supervisor's next message, or None if the supervisor has ended."""
+    try:
+        return json.loads(await reader.readline() or b"null")
+    except ConnectionError:
+        return None
+
+
+class _Output:
+    """A pipe that collects a command's masked output. `tail` keeps its last MAX_SMALL_RESULT_BYTES; `seen` counts all.
+
+    The supervisor shares the read end, and discards what a daemon writes after the worker has stopped listening.
     """
 
-    def __init__(self, on_output: Callable[[bytes], None]) -> None:
+    def __init__(self, on_output: Callable[[bytes], None], secrets: Sequence[bytes]) -> None:
         self._on_output = on_output
-        self._read_end, self.write_end = os.pipe()
+        self._mask = masking.StreamMask(secrets)
+        self.read_end, self.write_end = os.pipe()
         self.tail = bytearray()
         self.seen = 0
-        self.ended = asyncio.Event()
+        self._ended = asyncio.Event()
 
     def __enter__(self) -> Self:
-        system.set_nonblocking(self._read_end)
-        asyncio.get_running_loop().add_reader(self._read_end, self._on_readable)
+        system.set_nonblocking(self.read_end)
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self.read_end, self._on_readable)
         return self
 
     def __exit__(self, *_: object) -> None:
-        # The read end stays open until all writers have closed it. Otherwise, a daemon that the command started would
-        # get SIGPIPE at its next write.
         self.close_write_end()
+        self._end()
+        os.close(self.read_end)
 
     def close_write_end(self) -> None:
         """Closes this process's copy of the write end, so that EOF arrives once the command's processes have closed
@@ -183,19 +320,33 @@ class _Output:
             os.close(self.write_end)
             self.write_end = -1
 
+    async def wait_for_end(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._ended.wait(), _OUTPUT_GRACE_S)
+
     def _on_readable(self) -> None:
         try:
-            chunk = os.read(self._read_end, _CHUNK_BYTES)
+            chunk = os.read(self.read_end, _CHUNK_BYTES)
         except BlockingIOError:
             return
-        if not chunk:
-            asyncio.get_running_loop().remove_reader(self._read_end)
-            os.close(self._read_end)
-            self.ended.set()
-        self._on_output(chunk)
-        self.seen += len(chunk)
-        self.tail += chunk
-        del self.tail[:-MAX_SMALL_RESULT_BYTES]
+        if chunk:
+            self._add(self._mask.feed(chunk))
+        else:
+            self._end()
+
+    def _end(self) -> None:
+        if not self._ended.is_set():
+            self._ended.set()
+            self._loop.remove_reader(self.read_end)
+            self._add(self._mask.feed(b"", is_last=True))
+            self._on_output(b"")
+
+    def _add(self, chunk: bytes) -> None:
+        if chunk:
+            self._on_output(chunk)
+            self.seen += len(chunk)
+            self.tail += chunk
+            del self.tail[:-MAX_SMALL_RESULT_BYTES]
 
 
 @contextlib.contextmanager
@@ -225,32 +376,6 @@ def _empty_directory(account: Account) -> Iterator[str]:
                 "could not remove a command's temporary working directory",
                 extra={"folder": directory, "why": error.strerror},
             )
-
-
-async def _stop_group(process: asyncio.subprocess.Process) -> None:
-    # The process group's id is the shell's pid. It stays valid after the shell has exited, as long as any member lives.
-    try:
-        with contextlib.suppress(TimeoutError):
-            system.signal_group(process.pid, signal.SIGTERM)
-            # The shell dies at once, but its children may need time to clean up.
-            await asyncio.wait_for(_group_ended(process), STOP_GRACE_S)
-    finally:
-        # SIGKILL is also sent if this task is cancelled a second time, during the grace period. That happens when the
-        # worker stops, and the command must not outlive it.
-        system.kill_group(process.pid)
-    await process.wait()
-
-
-async def _group_ended(process: asyncio.subprocess.Process) -> None:
-    """Polls until the process group is empty."""
-    while True:
-        # In a container, the worker may be PID 1 and inherit the shell's orphans. Their zombies keep the group alive
-        # until they are reaped.
-        while process.returncode is not None and system.reap(-process.pid):
-            pass
-        if not system.signal_group(process.pid, 0):
-            return
-        await asyncio.sleep(_POLL_S)
 
 
 def _signal_name(number: int) -> str:

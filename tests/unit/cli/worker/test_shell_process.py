@@ -3,23 +3,30 @@
 import asyncio
 import contextlib
 import ctypes
+import math
 import os
 import pwd
 import subprocess
+import time
 from pathlib import Path
 
+import psutil
 import pytest
 
 from raftsched.cli.worker import shell_process
 from raftsched.cli.worker.shell_process import (
     OUTPUT_TAIL_BYTES,
+    CommandStopped,
+    Limits,
     UserRefused,
     account_for,
     run_command,
 )
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 from raftsched.system import Account, own_account
-from tests.waiting import DEADLINE_S, eventually, until
+from tests.waiting import DEADLINE_S, eventually
+
+WORK = "echo $$ > pid.new; mv pid.new pid; exec sleep 600"
 
 
 @pytest.fixture
@@ -35,6 +42,17 @@ def alive(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
         return False
+
+
+async def pid_in(directory: Path) -> int:
+    await eventually((directory / "pid").exists)
+    return int((directory / "pid").read_text())
+
+
+async def cancel(running: asyncio.Task) -> None:
+    running.cancel()
+    await asyncio.wait([running], timeout=DEADLINE_S)
+    assert running.cancelled()
 
 
 async def test_a_command_runs_in_its_home_with_the_small_environment_of_cron(account: Account) -> None:
@@ -109,20 +127,100 @@ async def test_cancelling_ends_the_command_and_everything_it_started(account: Ac
     await eventually(lambda: not alive(pid))
 
 
-async def test_cancelling_during_the_start_ends_everything_too(
+@pytest.mark.parametrize("turns", [1, 2, 4])
+async def test_a_command_that_is_cancelled_during_its_start_leaves_nothing(
+    account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, turns: int
+) -> None:
+    started, popen = asyncio.Event(), subprocess.Popen
+    monkeypatch.setattr(subprocess, "Popen", lambda *given, **named: started.set() or popen(*given, **named))
+    running = asyncio.create_task(run_command("sleep 600 & echo $! > new; mv new pid; wait", account=account))
+    await started.wait()
+    for _ in range(turns - 1):
+        await asyncio.sleep(0)
+    await cancel(running)
+    assert not (tmp_path / "pid").exists() or not alive(await pid_in(tmp_path))
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "timeout 1h sh work; true",
+        "setsid sh work; true",
+        "(env -i setsid nohup sh work >/dev/null 2>&1 &); sleep 600",
+        "bash -c 'set -m; sh work & wait'; true",
+        "setsid sh work & until [ -e pid ]; do sleep 0.01; done; kill -STOP $! $$",
+    ],
+)
+@pytest.mark.parametrize("trap", ["", "trap '' TERM"])
+async def test_no_descendant_is_left_when_a_cancelled_command_returns(
+    account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, trap: str
+) -> None:
+    monkeypatch.setattr(shell_process, "STOP_GRACE_S", 0.05 if trap else 600.0)
+    (tmp_path / "work").write_text(f"{trap}\n{WORK}")
+    running = asyncio.create_task(run_command(command, account=account))
+    pid = await pid_in(tmp_path)
+    await cancel(running)
+    assert not alive(pid)
+
+
+async def test_without_a_process_table_the_process_group_is_stopped(
     account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class SlowStart(subprocess.Popen):
-        def __init__(self, *arguments: object, **options: object) -> None:
-            super().__init__(*arguments, **options)
-            until((tmp_path / "pid").exists)
-            running.cancel()
+    monkeypatch.setattr("raftsched.system.process_table", lambda: None)
+    running = asyncio.create_task(run_command(WORK, account=account))
+    pid = await pid_in(tmp_path)
+    await cancel(running)
+    assert not alive(pid)
 
-    monkeypatch.setattr(subprocess, "Popen", SlowStart)
-    running = asyncio.create_task(run_command("sleep 600 & echo $! > pid.new; mv pid.new pid; wait", account=account))
-    with pytest.raises(asyncio.CancelledError):
+
+async def test_the_supervisor_stops_a_command_at_the_end_of_its_lease(account: Account, tmp_path: Path) -> None:
+    limits = Limits(lambda: time.monotonic() if (tmp_path / "pid").exists() else math.inf)
+    with pytest.raises(CommandStopped, match="lease was not renewed"):
+        await run_command(f"trap '' TERM; {WORK}", account=account, limits=limits)
+    assert not alive(await pid_in(tmp_path))
+
+
+async def test_the_supervisor_enforces_the_run_timeout(account: Account) -> None:
+    with pytest.raises(CommandStopped, match="run timeout"):
+        await run_command("sleep 600", account=account, limits=Limits(timeout_at_s=time.monotonic() + 0.3))
+
+
+async def test_a_command_does_not_start_after_the_end_of_its_lease(account: Account, tmp_path: Path) -> None:
+    with pytest.raises(CommandStopped):
+        await run_command("touch begun", account=account, limits=Limits(lambda: 0.0))
+    assert not (tmp_path / "begun").exists()
+
+
+async def test_a_command_ends_with_its_supervisor(account: Account, tmp_path: Path) -> None:
+    running = asyncio.create_task(run_command(WORK, account=account))
+    pid = await pid_in(tmp_path)
+    supervisor = psutil.Process(pid).parent()
+    # The supervisor closes its standard output once it has reported the start.
+    await eventually(lambda: os.readlink(f"/proc/{supervisor.pid}/fd/1") == os.devnull)
+    supervisor.kill()
+    with pytest.raises(CommandStopped, match="supervisor process was killed"):
         await running
-    await eventually(lambda: not alive(int((tmp_path / "pid").read_text())))
+    await eventually(lambda: not alive(pid))
+
+
+async def test_a_missing_shell_is_reported(account: Account) -> None:
+    with pytest.raises(OSError, match=r"No such file.*/no/shell"):
+        await run_command("true", account=account, environment={"SHELL": "/no/shell"})
+
+
+async def test_a_command_inherits_no_descriptor_and_gets_sigpipe(account: Account, tmp_path: Path) -> None:
+    record = os.open(tmp_path, os.O_RDONLY)
+    end = await run_command("ls /proc/self/fd; yes | head -1", account=account, limits=Limits(record=record))
+    os.close(record)
+    assert end.result().split() == [b"0", b"1", b"2", b"3", b"y"]
+
+
+async def test_secrets_are_masked_before_the_output_is_cut(account: Account) -> None:
+    chunks: list[bytes] = []
+    command = "yes hunter22 | head -n 40000; printf hunt"
+    end = await run_command(command, account=account, secrets=[b"hunter22"], on_output=chunks.append)
+    assert b"".join(chunks) == b"***\n" * 40_000 + b"hunt"
+    assert b"2" not in end.result() + end.output_tail
 
 
 async def test_a_command_that_ignores_sigterm_is_killed(
