@@ -41,6 +41,8 @@ const (
 	Role_ROLE_WORKER Role = 5
 	// May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
 	Role_ROLE_APPLICATION Role = 6
+	// May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.
+	Role_ROLE_HOST Role = 7
 )
 
 // Enum value maps for Role.
@@ -53,6 +55,7 @@ var (
 		4: "ROLE_ADMIN",
 		5: "ROLE_WORKER",
 		6: "ROLE_APPLICATION",
+		7: "ROLE_HOST",
 	}
 	Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
@@ -62,6 +65,7 @@ var (
 		"ROLE_ADMIN":       4,
 		"ROLE_WORKER":      5,
 		"ROLE_APPLICATION": 6,
+		"ROLE_HOST":        7,
 	}
 )
 
@@ -1230,7 +1234,7 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\tlast_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\"]\n" +
 	"\x14ListRefusalsResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x121\n" +
-	"\brefusals\x18\x02 \x03(\v2\x15.raftsched.v1.RefusalR\brefusals*\x88\x01\n" +
+	"\brefusals\x18\x02 \x03(\v2\x15.raftsched.v1.RefusalR\brefusals*\x97\x01\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_VIEWER\x10\x01\x12\x11\n" +
@@ -1239,7 +1243,8 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"ROLE_ADMIN\x10\x04\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x05\x12\x14\n" +
-	"\x10ROLE_APPLICATION\x10\x06*q\n" +
+	"\x10ROLE_APPLICATION\x10\x06\x12\r\n" +
+	"\tROLE_HOST\x10\a*q\n" +
 	"\n" +
 	"AccessMode\x12\x1b\n" +
 	"\x17ACCESS_MODE_UNSPECIFIED\x10\x00\x12\x14\n" +

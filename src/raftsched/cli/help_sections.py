@@ -23,7 +23,7 @@ _FLAGS = {
 }
 _GENERAL = "Options"
 # The commands of raftsched-client. All others need the server.
-_WITHOUT_SERVER = {"worker"}
+_WITHOUT_SERVER = {"host", "worker"}
 
 
 class TopicOption(click.Option):

@@ -139,6 +139,7 @@ main.add_section(
         "cluster.verify_command:verify",
         "cluster.backup_commands:backup",
     ],
+    ["host.commands:host"],
     ["certs.commands:certs"],
     ["access.token_commands:token"],
     ["access.auth_commands:auth"],

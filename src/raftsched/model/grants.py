@@ -15,6 +15,7 @@ from raftsched.v1.access_pb2 import (
     ROLE_ADMIN,
     ROLE_APPLICATION,
     ROLE_EDITOR,
+    ROLE_HOST,
     ROLE_OPERATOR,
     ROLE_VIEWER,
     ROLE_WORKER,
@@ -59,6 +60,7 @@ ROLES: dict[int, RoleTraits] = {
     ROLE_APPLICATION: RoleTraits(
         (ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER), is_for_workers=True, level=levels.APPLICATION_ROLE
     ),
+    ROLE_HOST: RoleTraits(level=levels.HOST_ROLE),
 }
 
 

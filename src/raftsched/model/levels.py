@@ -161,6 +161,7 @@ FIRING_CREATES = 6  # A create fires its due one-offs itself, without storing th
 BUFFERED_BOOKKEEPING = 6  # The change feed's size and the outcomes of queues are written once for each commit.
 DORMANT_SCHEDULES = 6  # A task's schedule is paused, not cancelled, while no running worker has it.
 ID_GAPS = 6  # The ids of bulk actions, and etags, differ from those that a restore has lost.
+HOST_ROLE = 6  # A grant can have the role `host`.
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
 TOMBSTONES = 6  # A removed success leaves a tombstone, and a repeated trigger needs no job.
 STAGED_EVICTION = 6  # Eviction takes large values first, and jobs with a retention of their own last.

@@ -19,6 +19,7 @@ class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ROLE_ADMIN: _ClassVar[Role]
     ROLE_WORKER: _ClassVar[Role]
     ROLE_APPLICATION: _ClassVar[Role]
+    ROLE_HOST: _ClassVar[Role]
 
 class AccessMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -40,6 +41,7 @@ ROLE_EDITOR: Role
 ROLE_ADMIN: Role
 ROLE_WORKER: Role
 ROLE_APPLICATION: Role
+ROLE_HOST: Role
 ACCESS_MODE_UNSPECIFIED: AccessMode
 ACCESS_MODE_OPEN: AccessMode
 ACCESS_MODE_OBSERVE: AccessMode

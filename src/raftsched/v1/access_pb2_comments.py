@@ -14,6 +14,7 @@ COMMENTS = {
     'raftsched.v1.Role.ROLE_ADMIN': 'May also manage grants, limits, alert channels, members and backups, and act as a worker.',
     'raftsched.v1.Role.ROLE_WORKER': 'May run executions, claim dedup keys and read results.',
     'raftsched.v1.Role.ROLE_APPLICATION': 'May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.',
+    'raftsched.v1.Role.ROLE_HOST': 'May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.AccessMode': 'Whether the nodes enforce roles.',
     'raftsched.v1.AccessMode.ACCESS_MODE_OPEN': 'Every caller may do everything.',
     'raftsched.v1.AccessMode.ACCESS_MODE_OBSERVE': 'Works like OPEN, but each node records the calls that ENFORCE would refuse or change; see ListRefusals.',

@@ -3,7 +3,7 @@
 `guard.py` looks up a call's `Rule` with `rule_of`, and checks it with `check_role`.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from raftsched.model import grants
@@ -13,6 +13,7 @@ from raftsched.v1.access_pb2 import (
     ROLE_ADMIN,
     ROLE_APPLICATION,
     ROLE_EDITOR,
+    ROLE_HOST,
     ROLE_OPERATOR,
     ROLE_VIEWER,
     ROLE_WORKER,
@@ -32,9 +33,12 @@ class Rule:
     runs: bool = False
     # The call concerns the whole cluster, so a grant for a single namespace is not enough.
     cluster: bool = False
+    # The role host may make the call too. It is not in `roles`, so that no refusal advises it.
+    hosts: bool = False
 
 
 _ANYONE = Rule((ROLE_VIEWER, ROLE_WORKER), reads=True)
+_CHANGE_KEYS = Rule((ROLE_EDITOR, ROLE_WORKER))
 _VIEW = Rule((ROLE_VIEWER,), reads=True)
 _VIEW_CLUSTER = Rule((ROLE_VIEWER,), reads=True, cluster=True)
 _STOP = Rule((ROLE_OPERATOR,))
@@ -103,7 +107,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
-    "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
+    "Dedup": {replace(_CHANGE_KEYS, hosts=True): "Claim BulkChangeKeys", _CHANGE_KEYS: "Complete"},
     # Workers may obey broadcasts, so a role that cannot create jobs cannot publish either.
     "Broadcast": {_ANYONE: "ReceiveBroadcasts", _EDIT: "PublishBroadcasts"},
     "Child": {
@@ -111,7 +115,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _START: "SignalJob",
         Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren AmendJournal",
     },
-    "Worker": {Rule((ROLE_WORKER,), runs=True): "Connect"},
+    "Worker": {Rule((ROLE_WORKER,), runs=True, hosts=True): "Connect"},
     "Cluster": {
         _VIEW: "GetStatus",
         _VIEW_CLUSTER: "GetHealth GetVerification",
@@ -119,7 +123,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _ADMINISTER: "StartVerification AddNode RemoveNode TransferLeadership",
     },
     "Access": {
-        _ANYONE: "WhoAmI",
+        replace(_ANYONE, hosts=True): "WhoAmI",
         Rule((ROLE_ADMIN,), reads=True): "ListGrants",
         Rule((ROLE_ADMIN,)): "CreateGrant RevokeGrant",
         Rule((ROLE_ADMIN,), reads=True, cluster=True): "ListRefusals",
@@ -168,6 +172,11 @@ def rule_of(method: str, request: Any = None) -> Rule:
         completions = [request] if name == "Complete" else request.completions
         if any(one.HasField("put") for one in completions):
             return _EDIT
+    if name in ("Claim", "BulkChangeKeys"):
+        # A host may claim the starts of its own leases. Dedup keys are shared by all queues of a namespace.
+        claims = [request] if name == "Claim" else request.claims
+        if not claims or not all(one.starts_attempt for one in claims) or (name != "Claim" and request.completions):
+            return _CHANGE_KEYS
     if name == "Explain" and request.HasField("queue"):
         return _VIEW_CLUSTER
     return _RULES.get(method, _ADMINISTER)
@@ -186,7 +195,8 @@ def call_name(method: str) -> str:
 
 
 def allows(grant: Grant, rule: Rule) -> bool:
-    return any(grants.has_role(grant, role) for role in rule.roles) and not (rule.cluster and grant.namespace)
+    has_role = any(grants.has_role(grant, role) for role in rule.roles) or (rule.hosts and grant.role == ROLE_HOST)
+    return has_role and not (rule.cluster and grant.namespace)
 
 
 def check_role(grant: Grant, rule: Rule, method: str) -> None:

@@ -157,7 +157,7 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
         message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
     if isinstance(error, errors.PermissionDenied) and obstacle_to_server():
-        # Only `raftsched worker` can run here.
+        # `raftsched auth` cannot run here.
         advice = "use a token with the role application for the worker's namespace and queues"
     if isinstance(error, errors.Unavailable) and is_for_other_host(error.message):
         advice = OTHER_HOST_ADVICE

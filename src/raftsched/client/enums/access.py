@@ -12,6 +12,7 @@ class Role(StrEnum):
     * ADMIN: May also manage grants, limits, alert channels, members and backups, and act as a worker.
     * WORKER: May run executions, claim dedup keys and read results.
     * APPLICATION: May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
+    * HOST: May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.
     """
 
     __module__ = "raftsched.client.access"
@@ -23,6 +24,7 @@ class Role(StrEnum):
     ADMIN = "ADMIN"
     WORKER = "WORKER"
     APPLICATION = "APPLICATION"
+    HOST = "HOST"
 
 
 class AccessMode(StrEnum):

@@ -58,6 +58,9 @@ def is_allowed(role: Role, name: str, *, in_namespace: bool) -> bool:
         return False
     if role is Role.APPLICATION:
         return any(is_allowed(part, name, in_namespace=in_namespace) for part in (Role.EDITOR, Role.WORKER))
+    if role is Role.HOST:
+        # It may also claim starts, which the requests of this module do not.
+        return name == "WhoAmI"
     if role is Role.WORKER:
         return bool(re.fullmatch(OF_WORKERS, name))
     return RANKS.index(role) >= next(rank for pattern, rank in LEAST_ROLES if re.fullmatch(pattern, name))

@@ -17,6 +17,7 @@ from raftsched.v1.access_pb2 import (
     ROLE_ADMIN,
     ROLE_APPLICATION,
     ROLE_EDITOR,
+    ROLE_HOST,
     Grant,
 )
 from tests.snapshots import write_snapshot
@@ -147,9 +148,12 @@ def test_an_expired_grant_goes_after_a_month_or_when_its_place_is_needed(
     assert set(node.machine.access.by_name) == {"c"}
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-def test_the_role_application_needs_level_5(tmp_path: Path, level: int) -> None:
+@pytest.mark.parametrize(
+    ("role", "level"),
+    [(ROLE_APPLICATION, levels.LEVEL_3), (ROLE_APPLICATION, levels.LEVEL_4), (ROLE_HOST, levels.LEVEL_5)],
+)
+def test_a_newer_role_needs_its_level(tmp_path: Path, role: int, level: int) -> None:
     node, command = Node(tmp_path / "state", level=level), put("shop", "a")
-    command.grant.role = ROLE_APPLICATION
+    command.grant.role = role
     node.refused(InvalidField, command)
     node.machine.close()

@@ -1,0 +1,92 @@
+"""Environment files are read as people write them, and their values are masked."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles, parse
+from raftsched.masking import StreamMask
+
+SAMPLE = r"""# The database
+; another comment
+A=plain text  # why
+export B = 'it'\''s $HOME # kept'
+C="say \"a\\b\" \$1 \n" # why
+
+D=a#b=c
+E=
+F="two
+lines"
+"""
+VALUES = {
+    "A": "plain text",
+    "B": "it's $HOME # kept",
+    "C": r'say "a\b" $1 \n',
+    "D": "a#b=c",
+    "E": "",
+    "F": "two\nlines",
+}
+
+
+def files_with(path: Path, text: str) -> EnvFiles:
+    path.touch(0o600)
+    path.write_text(text)
+    return EnvFiles([path])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+def test_a_file_is_read_however_it_was_saved(encoding: str, line_end: str) -> None:
+    assert dict(parse(SAMPLE.strip().replace("\n", line_end).encode(encoding))) == VALUES
+
+
+@given(st.text("a '\"\\#$\n;é"))
+def test_a_value_that_is_quoted_for_a_shell_is_read_back(value: str) -> None:
+    assert parse(f"NAME={shlex.quote(value)}".encode()) == [("NAME", value)]
+
+
+@pytest.mark.parametrize("line", ["canary", "A='canary", 'A="x" canary', r"A=canary\x", "canary-1=x", "A=canary\0"])
+def test_an_error_names_the_line_and_shows_nothing_of_it(tmp_path: Path, line: str) -> None:
+    with pytest.raises(BadEnvFile, match="env: line 2: ") as raised:
+        files_with(tmp_path / "env", f"FIRST=1\n{line}\n")
+    assert "canary" not in str(raised.value).removeprefix(str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("line", "output", "masked"),
+    [
+        ("PGPORT=5432\nDEBUG=1\nUSE_AUTH=true\nPATH=/usr/bin\nLEVEL=low", "5432 1 true /usr/bin low", None),
+        ("PIN=1234\nDB_PASSWORD=abc\nX=letmein", "1234 abc letmein", "*** *** ***"),
+        ("A=secret\nB=topsecret1", "topsecret1 secret", "*** ***"),
+        ("CERT='first line\nsecond line'", "  first line\r\n  second line", "  ***\r\n  ***"),
+        ("URL=postgres://ann:p%40ss@db/shop", "login p@ss failed", "login *** failed"),
+        ("""A="it's <mine>" """, r"'it'\''s <mine>' it%27s%20%3Cmine%3E aXQncyA8bWluZT4K", "'***' *** ***4K"),
+    ],
+)
+def test_which_values_are_masked(tmp_path: Path, line: str, output: str, masked: str | None) -> None:
+    assert files_with(tmp_path / "env", line).read().mask(output) == (masked or output)
+
+
+def test_a_change_takes_effect_unless_it_is_invalid(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    files = files_with(path := tmp_path / "env", "A=earlier")
+    path.write_text("A=current")
+    assert (files.read().values, files.read().mask("earlier current")) == ({"A": "current"}, "*** ***")
+    assert not caplog.messages
+    path.chmod(0o644)
+    files.read()
+    path.write_text("A='broken")
+    assert files.read().values == files.read().values == {"A": "current"}
+    public, invalid = caplog.messages
+    assert ("every user can read" in public, "line 1" in invalid) == (True, True)
+
+
+@given(st.lists(st.text("ab", min_size=1, max_size=5), max_size=3), st.lists(st.text("abc", max_size=6), max_size=8))
+def test_the_mask_does_not_depend_on_the_chunks(secrets: list[str], chunks: list[str]) -> None:
+    encoded = [secret.encode() for secret in secrets]
+    stream = StreamMask(encoded)
+    pieces = b"".join(stream.feed(chunk.encode()) for chunk in chunks) + stream.feed(b"", is_last=True)
+    assert pieces == StreamMask(encoded).feed("".join(chunks).encode(), is_last=True)
+    assert not any(secret in pieces for secret in encoded)
