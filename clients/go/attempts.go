@@ -68,6 +68,12 @@ func (s *session) run(l *lease) {
 		ctx, cancel = context.WithDeadlineCause(ctx, l.deadline, ErrRunTimeout)
 		defer cancel()
 	}
+	if l.grace > 0 {
+		if refusal := s.claimStart(ctx, l); refusal != nil {
+			err = refusal
+			return
+		}
+	}
 	if function := s.handlers[l.Handler]; function != nil {
 		result, err = function(ctx, l.Execution, l.payload)
 	} else {
@@ -78,7 +84,7 @@ func (s *session) run(l *lease) {
 // onReturn reports what a handler has returned, calls OnError if the attempt has failed, and frees the slot.
 func (s *session) onReturn(l *lease, result encoded, err error) {
 	l.stop(nil)
-	busy := time.Since(l.began)
+	busy := time.Since(l.began) + l.claimTime
 	free := func() {
 		s.running--
 		delete(s.lingering, l)
@@ -100,7 +106,7 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	})
 	if failed != nil {
 		defer s.locked(func() {
-			busy = time.Since(l.began)
+			busy = time.Since(l.began) + l.claimTime
 			free()
 			s.wakeForReports()
 		})

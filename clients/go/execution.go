@@ -53,6 +53,8 @@ type Execution struct {
 	// smallResult means that the cluster is below level 5, and stores no large results.
 	smallResult bool
 	strict      bool
+	// grace is the grace time of a run that starts at most once, and otherwise 0.
+	grace time.Duration
 }
 
 // Client returns the worker's client, for example to create further jobs. It has the worker's token, whose role must

@@ -18,7 +18,10 @@ import (
 	pb "raftsched/raftschedv1"
 )
 
-const defaultMaxAttempts = 3
+const (
+	defaultMaxAttempts = 3
+	defaultGrace       = time.Hour
+)
 
 // A Harness runs a worker's handlers in a test, without a cluster. Each call of [Task.Test] is one attempt, with the
 // real encoding, middleware and error hook. After an error, the next call is the next attempt of the same execution,
@@ -169,6 +172,9 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 		draining:     h.draining,
 		hasJournal:   true,
 	}
+	if job.AtMostOnce {
+		e.grace = cmp.Or(job.AtMostOnceGrace.AsDuration(), defaultGrace)
+	}
 	var entries []*pb.JournalEntry
 	if h.failure != nil && !h.failure.Permanent && last.Handler == e.Handler {
 		e.ID, e.JobID, e.ScheduledFor = last.ID, last.JobID, last.ScheduledFor
@@ -177,7 +183,7 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 		if h.journal.resetsAttempts {
 			e.Attempt = 1
 		}
-		if !h.failure.Snooze {
+		if !h.failure.Snooze || job.AtMostOnce {
 			e.Attempt++
 		}
 		if progress := last.progress.Load(); progress != nil {

@@ -87,3 +87,16 @@ func TestTheHarnessRecordsJobsAndRefusesOtherCalls(t *testing.T) {
 	}
 	equal(t, jobs, []string{"go-package/a", "other/b", "go-package/c", "go-package/d"})
 }
+
+func TestASnoozeUsesUpAnAttemptThatStartsAtMostOnce(t *testing.T) {
+	h := harnessOf(func(ctx context.Context, e *Execution, _ string) (string, error) {
+		if e.Attempt == 1 {
+			return "", Snooze(0)
+		}
+		return RunStep(ctx, e, "last", func() (string, error) { return "done", nil })
+	})
+	once := NewTask[string, string](sample.Name(), AtMostOnce())
+	once.Test(t.Context(), h, "")
+	h.Drain()
+	equal(t, must(once.Test(t.Context(), h, "")), "done")
+}

@@ -112,7 +112,7 @@ func (s *session) onRenewed(st *stream, sequence uint64) {
 		return
 	}
 	sent := st.heartbeats[i].sent
-	s.validUntil = max(s.validUntil, sent+s.ttl)
+	s.validUntil, s.renewedSent = max(s.validUntil, sent+s.ttl), max(s.renewedSent, sent)
 	if sequence > s.renewed {
 		s.renewed, s.renewalTime = sequence, uptime()-sent
 	}

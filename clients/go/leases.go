@@ -67,9 +67,12 @@ type lease struct {
 	deadline time.Time
 	// startBy is the uptime after which the lease is released instead of started: never, if a slot was free for it.
 	startBy time.Duration
-	// began, stop and Execution.ctx are set when the handler starts.
+	// began, stop and Execution.ctx are set when the lease takes a slot. From then on, it counts as begun.
 	began time.Time
 	stop  context.CancelCauseFunc
+	// claiming means that the handler must wait for a start claim. Once it may be called, began moves on by claimTime.
+	claiming  bool
+	claimTime time.Duration
 	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
 	ended bool
 	// awaited means that the lease has ended, and that the cluster waits for its handler to return (rule W48). returned
@@ -137,6 +140,10 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			hasJournal:   message.HasJournals,
 			hasEntries:   message.JournalEntries[id] > 0,
 		}}
+		// Without a claim, the snooze for an unknown handler uses up no attempt.
+		if kind.AtMostOnceGraceMs > 0 && s.handlers[l.Handler] != nil {
+			l.grace, l.claiming = time.Duration(kind.AtMostOnceGraceMs)*time.Millisecond, true
+		}
 		wait := longestWait
 		if timeout := time.Duration(kind.RunTimeoutMs) * time.Millisecond; timeout > 0 {
 			l.deadline, wait = arrived.Add(timeout), min(wait, timeout/runTimeoutParts)
@@ -196,13 +203,12 @@ func (s *session) abandon(l *lease, cause error) bool {
 	return true
 }
 
-// dropLeases abandons all open leases, and returns whether there were any. Outcomes in the ack buffer are still sent.
-func (s *session) dropLeases(cause error) (dropped bool) {
+// dropLeases abandons all open leases.
+func (s *session) dropLeases() {
 	for _, l := range s.byID {
-		dropped = s.abandon(l, cause) || dropped
+		s.abandon(l, ErrLeaseLost)
 	}
 	s.waiting = nil
-	return dropped
 }
 
 func (s *session) forget(l *lease) {
@@ -295,12 +301,14 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 			l.awaited = message.AwaitsStop
 			s.noteFailure(l, ErrRunTimeout)
 		}
-	case message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED:
-		if s.abandon(l, ErrReplaced) && message.AwaitsStop {
+	default:
+		cause := ErrLeaseLost
+		if message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED {
+			cause = ErrReplaced
+		}
+		if s.abandon(l, cause) && message.AwaitsStop {
 			l.awaited = true
 		}
-	default:
-		s.abandon(l, ErrLeaseLost)
 	}
 	if message.Question != 0 {
 		response := &pb.CancelAnswer{Question: message.Question, Begun: begun}
@@ -333,7 +341,8 @@ func (s *session) checkLeases(now time.Duration) {
 			s.lingering[l] = now
 			continue
 		}
-		if now >= l.progressDue {
+		// Reports would pile up during an outage.
+		if now >= l.progressDue && s.valid(now) {
 			s.queueProgress(l)
 		}
 		if !l.deadline.IsZero() {
@@ -343,7 +352,7 @@ func (s *session) checkLeases(now time.Duration) {
 		if age >= longestWait {
 			s.longRunning++
 		}
-		if l.startedOver == nil && age >= s.startedAfter {
+		if l.startedOver == nil && !l.claiming && age >= s.startedAfter {
 			s.unannounced = append(s.unannounced, l)
 		}
 	}

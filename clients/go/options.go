@@ -63,6 +63,17 @@ func RunTimeout(timeout time.Duration) Option {
 	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationpb.New(timeout) }
 }
 
+// AtMostOnce lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and
+// becomes a dead letter if its worker stays away for longer than [AtMostOnceGrace]. A failed attempt is still retried;
+// see [Retry]. It needs cluster level 6.
+func AtMostOnce() Option { return func(r *pb.CreateJobRequest) { r.Job.AtMostOnce = true } }
+
+// AtMostOnceGrace sets how long a run with [AtMostOnce] continues without contact between its worker and the cluster,
+// from 1 s to 7 days. Default: 1 hour.
+func AtMostOnceGrace(grace time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.AtMostOnceGrace = durationpb.New(grace) }
+}
+
 // RequestID makes the create idempotent: all calls with this id register one job, even from several processes.
 func RequestID(id string) Option { return func(r *pb.CreateJobRequest) { r.RequestId = &id } }
 

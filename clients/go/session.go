@@ -45,6 +45,8 @@ type session struct {
 	ttl, heartbeatInterval, startedAfter time.Duration
 	// validUntil is the uptime at which the session expires, unless it is renewed. Handlers must stop before then.
 	validUntil time.Duration
+	// renewedSent is the uptime at which the latest renewed heartbeat was sent. Grace times count from it.
+	renewedSent time.Duration
 	// streams is sorted by node id.
 	streams []*stream
 	// timer wakes the loop at the uptime wakeAt, but not before restUntil.
@@ -107,7 +109,7 @@ func (s *session) drain() {
 	s.locked(func() { s.draining, ttl = true, s.ttl })
 	close(s.drainBegun)
 	idle := func() bool { return s.running == len(s.stuck(1)) }
-	wait(s.Grace, idle)
+	wait(s.Grace, func() bool { return idle() && !s.awaitsOnceOutcome() })
 	s.locked(s.interruptHandlers)
 	wait(shutdownStepTimeout, idle)
 	s.locked(s.releaseInterrupted)
@@ -175,7 +177,7 @@ func (s *session) checkBy(at time.Duration) {
 	s.wakeBy(s.checkAt)
 }
 
-// valid reports whether handlers may run.
+// valid reports whether handlers may begin, and whether those without a grace time may continue.
 func (s *session) valid(now time.Duration) bool { return now < s.validUntil-expiryMargin }
 
 // step does everything that is due, and sets the timer for the next step.
@@ -195,9 +197,9 @@ func (s *session) step(now time.Duration) {
 // check does the work whose cost grows with the number of leases.
 func (s *session) check(now time.Duration) {
 	s.checkedAt, s.checkAt = now, never
-	if !s.valid(now) && s.dropLeases(ErrLeaseLost) {
+	if !s.valid(now) && s.lapse(now) {
 		s.hasAbandoned = true
-		s.Logger.Warn("no node has renewed the session in time, so the handlers were stopped")
+		s.Logger.Warn("no node has renewed the session in time, so handlers were stopped")
 	}
 	s.checkLeases(now)
 	s.checkStuck()
@@ -223,7 +225,7 @@ func (s *session) lose(reason string) {
 		s.Logger.Warn("the session is lost", "reason", reason)
 		s.logUnconfirmed()
 	}
-	s.dropLeases(ErrLeaseLost)
+	s.dropLeases()
 	for _, stream := range s.streams {
 		stream.drop()
 	}

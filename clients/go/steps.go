@@ -193,7 +193,8 @@ func (f *flow) admitStep() (release func(), err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	beforeDrain := 0
-	if !f.e.isDraining() {
+	// A run that starts at most once cannot move to another worker.
+	if f.e.grace > 0 || !f.e.isDraining() {
 		beforeDrain = 1
 	} else if f.workingBeforeDrain == 0 && !isInside((*call).perform) {
 		f.handOver()

@@ -98,7 +98,8 @@ func (s *session) stayConnected(ctx context.Context, address string) {
 		failure := fromRPC(err, s.client.config.tokens)
 		s.change(func() {
 			closed, first = s.closed, s.lastHeartbeat.sequence == 0
-			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid(uptime()) {
+			now := uptime()
+			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid(now) && !s.outlastsOutage(now) {
 				s.lose("the nodes now belong to a different cluster")
 			}
 		})
@@ -173,7 +174,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	defer letOthersJoin()
 	hello := &pb.Hello{
 		Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)),
-		SendsReceipts: true, UsesExchanges: true, AcceptsLargePayloads: true, UsesFragments: true,
+		SendsReceipts: true, UsesExchanges: true, AcceptsLargePayloads: true, UsesFragments: true, ClaimsStarts: true,
 	}
 	s.locked(func() {
 		hello.Session, hello.ClusterId = s.id, s.cluster

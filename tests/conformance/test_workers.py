@@ -172,7 +172,7 @@ async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_
 
 
 @rule("W48")
-@pytest.mark.parametrize("reason", ["REPLACED", "RUN_TIMEOUT"])
+@pytest.mark.parametrize("reason", ["REPLACED", "RUN_TIMEOUT", "LEASE_LOST"])
 async def test_an_ended_lease_is_held_until_its_handler_has_stopped(start_cluster: StartCluster, reason: str) -> None:
     async with start_cluster() as cluster:
         [stuck] = cluster.offer("hang")

@@ -1,14 +1,18 @@
 """Scripted fake nodes, with the suite's program as their worker."""
 
 import contextlib
+import functools
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import grpc.aio
+
 from raftsched.dispatch import worker_messages
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import dedup_pb2_grpc, worker_pb2
 from tests.conformance.running import Program
+from tests.conformance.scripted_claims import ScriptedClaims
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
 
 SLOTS = 4
@@ -23,6 +27,13 @@ class WorkerCluster(ScriptedCluster):
     # The handler `hold` runs until this file exists.
     gate: Path
     _burst_ends_s = 0.0
+
+    @functools.cached_property
+    def claims(self) -> ScriptedClaims:
+        return ScriptedClaims()
+
+    def add_services(self, server: grpc.aio.Server) -> None:
+        dedup_pb2_grpc.add_DedupServiceServicer_to_server(self.claims, server)
 
     async def __aexit__(self, *exception: object) -> None:
         """Raises ProtocolViolation if the worker has sent a report that a real node would refuse."""

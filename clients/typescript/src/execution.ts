@@ -55,7 +55,7 @@ export class Execution {
    * the writes of a stale attempt.
    */
   readonly token: bigint;
-  /** The job's handler, namespace, queue, tenant, content type, run timeout and maximum number of attempts. */
+  /** The job's handler, namespace, queue, tenant, content type, run timeout, maximum attempts and grace time. */
   readonly job: JobKind;
   /**
    * The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. `error` and

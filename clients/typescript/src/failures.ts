@@ -53,6 +53,16 @@ export class Shutdown extends Snooze {
   }
 }
 
+/** The failure of a run that starts at most once, when its grace time has passed (rule W55). */
+export class OutcomeUnknown extends PermanentError {
+  override name = "raftsched.OutcomeUnknown";
+
+  constructor(graceMs: bigint) {
+    const cause = `the worker had no contact with the cluster for the grace time of ${graceMs} ms`;
+    super(`outcome unknown: ${cause}, and stopped the handler`);
+  }
+}
+
 /**
  * A wait is not over. Let this pass: the handler starts again from its first line when the wait is over. The worker
  * suspends the execution even if the handler catches it. Middleware should not count it as a failure.

@@ -37,6 +37,13 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   key?: string;
   /** A job with a key is due at most this long after its creation, however often its time is replaced. */
   maxDelayMs?: number;
+  /**
+   * Lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and becomes a
+   * dead letter if its worker stays away for too long. A failed attempt is still retried. Needs cluster level 6.
+   */
+  atMostOnce?: boolean;
+  /** How long such a run continues without contact with the cluster, from 1 s to 7 days. Default: 1 hour. */
+  atMostOnceGraceMs?: number;
 }
 
 export const JOB_OPTIONS: Shape = {
@@ -49,13 +56,14 @@ export const JOB_OPTIONS: Shape = {
   backoffMs: "a number",
   runTimeoutMs: "a number",
   maxDelayMs: "a number",
+  atMostOnceGraceMs: "a number",
   ...shapeOf(JobSchema),
 };
 
 export function jobOf(handler: string, options: JobOptions, needsSchedule: boolean): JobInit {
   checkOptions(options, JOB_OPTIONS);
-  const { runAt, delayMs, cron, timeZone, everyMs, maxAttempts, backoffMs, runTimeoutMs, maxDelayMs, ...fields } =
-    options;
+  const { runAt, delayMs, cron, timeZone, everyMs, ...settings } = options;
+  const { maxAttempts, backoffMs, runTimeoutMs, maxDelayMs, atMostOnceGraceMs, ...fields } = settings;
   // Options that are copied from a Job message have "" for no key.
   if (options.key === "" && !options.$typeName) throw invalid("key", "must not be empty");
   const { payload, contentType } = encodePayload(options.payload);
@@ -67,6 +75,7 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
   job.schedule = scheduleOf(options) ?? (needsSchedule ? { case: "delay", value: {} } : undefined);
   job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;
   job.maxDelay = duration("maxDelayMs", maxDelayMs) ?? options.maxDelay;
+  job.atMostOnceGrace = duration("atMostOnceGraceMs", atMostOnceGraceMs) ?? options.atMostOnceGrace;
   if (maxAttempts !== undefined || backoffMs !== undefined) {
     if (options.retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
     job.retry = { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };

@@ -464,11 +464,16 @@ def keys(namespace: str) -> None:
         send("empty", key="")
 
 
+def fax(queue: str, path: str) -> None:
+    with SyncClient() as client:
+        say(client.create("hold", queue=queue, payload=path, at_most_once=True, at_most_once_grace=600).id)
+
+
 def say_error(error: RaftschedError) -> None:
     say("error", error.reason, error.field or "")
 
 
-COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour, keys)} | {
+COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour, keys, fax)} | {
     "list": list_jobs
 }
 

@@ -320,6 +320,10 @@ try {
   if (mode === "worker") await worker().run();
   if (mode === "tour") await tour(new Client(), name);
   if (mode === "keys") await keys(new Client(), name);
+  if (mode === "fax") {
+    const fax = task("hold", { payload: text, atMostOnce: true, atMostOnceGraceMs: 600_000 });
+    say((await new Client().send(fax, process.argv[4], { queue: name })).id);
+  }
   if (mode === "calls") await calls(new Client({ timeoutMs: Number(name) }));
   if (mode === "misspell") await misspell(name);
   if (mode === "list") for await (const job of new Client().jobs()) say(job.id);

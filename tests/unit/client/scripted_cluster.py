@@ -110,6 +110,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
     async def start(self) -> None:
         self._server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
         worker_pb2_grpc.add_WorkerServiceServicer_to_server(self, self._server)
+        self.cluster.add_services(self._server)
         self.port = self._server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self._server.start()
 
@@ -225,6 +226,9 @@ class ScriptedCluster:
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes:
             await node.stop()
+
+    def add_services(self, server: grpc.aio.Server) -> None:
+        """A subclass may add further services to a node that is starting."""
 
     @property
     def addresses(self) -> list[str]:

@@ -108,9 +108,10 @@ export class Steps {
   }
 
   async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
-    const { signal, draining } = this.run.settings.execution;
+    const { signal, draining, job } = this.run.settings.execution;
     if (signal.aborted) throw this.run.end(signal.reason);
-    if (draining.aborted && !step.mayBeInner) {
+    // A run that starts at most once cannot move to another worker.
+    if (draining.aborted && !step.mayBeInner && !job.atMostOnceGraceMs) {
       await this.#begun.ended();
       throw this.run.end(new Shutdown());
     }

@@ -167,6 +167,7 @@ export class Batch {
       tenant: "",
       runTimeoutMs: 0n,
       maxAttempts: 0,
+      atMostOnceGraceMs: 0n,
     };
     // One conversion and its slices are cheaper than a conversion for each string, but are right only for ASCII.
     const latin1 = this.#bytes.toString("latin1", start, end);
@@ -175,6 +176,7 @@ export class Batch {
       const field = tag >>> 3;
       if (field === KIND.runTimeoutMs.number) kind.runTimeoutMs = BigInt(this.#varint());
       else if (field === KIND.maxAttempts.number) kind.maxAttempts = this.#varint();
+      else if (field === KIND.atMostOnceGraceMs.number) kind.atMostOnceGraceMs = BigInt(this.#varint());
       else {
         const length = this.#length(tag & 7);
         let text = latin1.slice(this.#position - start, this.#position - start + length);

@@ -1,6 +1,6 @@
 /** Tracks a worker's leases in the session thread, from their arrival until the cluster has confirmed their outcome. */
 
-import { ExecutionStopped, failureOf, Shutdown, type StopReason } from "../failures.js";
+import { ExecutionStopped, failureOf, OutcomeUnknown, Shutdown, type StopReason } from "../failures.js";
 import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { type Batch, type IdKey, keyOf } from "./batch.js";
@@ -8,7 +8,7 @@ import { nowMs } from "./clock.js";
 import type { HeldBatch, Lease } from "./held.js";
 import { allowedWaitMs, MAX_WAIT_MS, MIN_STALL_MS, MIN_WAIT_MS, type Prefetch } from "./prefetch.js";
 import { groupBy } from "./reports.js";
-import { LeaseStates, type Outcome, State, type ToHandlers } from "./shared.js";
+import { LeaseStates, type Outcome, type Returned, State, type ToHandlers } from "./shared.js";
 import type { Outgoing, Stream } from "./stream.js";
 
 const PROGRESS_INTERVAL_MS = 1_000;
@@ -44,7 +44,7 @@ export class Leases {
   readonly #batches = new Set<HeldBatch>();
   /** The leases that were cancelled before their handlers started, as "token/id", each with the time of the cancel. */
   readonly #declined = new Map<string, number>();
-  /** Whether `drop` has stopped a handler in this session, whose execution therefore gets no outcome. */
+  /** Whether `lapse` has stopped a handler in this session. */
   #hasAbandoned = false;
 
   constructor(
@@ -64,6 +64,16 @@ export class Leases {
   /** Whether a running handler still has its lease. */
   get awaitsOutcomes(): boolean {
     return [...this.running.values()].some(({ ended }) => !ended);
+  }
+
+  /** Whether the cluster has yet to confirm the outcome of a run that starts at most once. */
+  get awaitsOnceOutcomes(): boolean {
+    return [...this.#byId.values()].some(startsOnce);
+  }
+
+  /** Whether such a run, or its outcome, still needs this session after `silentMs` without a renewal. */
+  outlasts(silentMs: number): boolean {
+    return [...this.#byId.values()].some((lease) => startsOnce(lease) && silentMs < graceMsOf(lease));
   }
 
   /** The value of `Goodbye.all_reported`; see worker.proto. */
@@ -141,11 +151,12 @@ export class Leases {
     if (lease) lease.progress = progress;
   }
 
-  onReturned(serial: number, outcome: Outcome): void {
+  onReturned(serial: number, outcome: Returned): void {
     this.#advance();
     const lease = this.running.get(serial) as Lease;
     const isReleased = lease.stoppedMs && !outcome.failure?.snooze;
     this.running.delete(serial);
+    if (outcome.isLeaseOver) this.#abandon(lease, "LEASE_LOST");
     this.#onHandlerEnd(lease, isReleased ? { failure: failureOf(new Shutdown()) } : outcome);
   }
 
@@ -172,18 +183,44 @@ export class Leases {
     for (const lease of this.running.values()) this.#finish(lease, { failure });
   }
 
-  /** Abandons all open leases, and returns whether any had begun. Outcomes in the ack buffer are still sent. */
-  drop(): boolean {
+  /**
+   * Ends the leases that must not outlast `silentMs` without a renewal of the session (rules W20 and W53 to W55).
+   * Returns whether any had begun. Outcomes in the ack buffer are still sent.
+   */
+  lapse(silentMs: number): boolean {
     this.releaseWaiting();
-    const hadBegun = this.awaitsOutcomes;
-    this.#hasAbandoned ||= hadBegun;
-    for (const lease of this.running.values()) this.#abandon(lease, "LEASE_LOST");
-    return hadBegun;
+    const running = [...this.running.values()];
+    const overdue = running.filter((lease) => !lease.ended && silentMs >= graceMsOf(lease));
+    if (!overdue.length) return false;
+    this.#hasAbandoned = true;
+    const held = [...this.#byId.values(), ...running.filter(({ isAwaited }) => isAwaited)];
+    const listed = new Set(held.filter(startsOnce).map(({ batch }) => batch.token));
+    for (const lease of overdue) {
+      if (listed.has(lease.batch.token)) this.#stopAndReport(lease);
+      else this.#abandon(lease, "LEASE_LOST");
+    }
+    return overdue.some(({ ended }) => ended);
+  }
+
+  /** Ends a lease that the cluster would not take back, because heartbeats still list its token. */
+  #stopAndReport(lease: Lease): void {
+    // A handler that has just returned, or is cleaning up at shutdown, gets its outcome in the usual way.
+    if (!this.#stop(lease, "LEASE_LOST")) return;
+    if (graceMsOf(lease) && !isClaiming(lease)) {
+      const error = new OutcomeUnknown(graceMsOf(lease));
+      this.post({ kind: "log", level: "warn", text: `execution ${lease.key} has failed: ${error.message}` });
+      this.#awaitStop(lease);
+      this.#finish(lease, { failure: { ...failureOf(error), error: error.message } });
+    } else {
+      const error = "the worker's session was not renewed in time";
+      this.#finish(lease, { failure: { ...failureOf(new Shutdown()), error } });
+    }
   }
 
   /** Stops all handlers and forgets all leases, after the session's end. Returns the number of dropped outcomes. */
   clear(): number {
-    this.drop();
+    this.releaseWaiting();
+    for (const lease of this.running.values()) this.#abandon(lease, "LEASE_LOST");
     this.#hasAbandoned = false;
     const unconfirmed = this.#byId.size;
     for (const collection of [this.#byId, this.#batches, this.#declined, this.ackBuffer]) collection.clear();
@@ -212,9 +249,9 @@ export class Leases {
 
   /**
    * Enforces the run timeouts of running handlers, queues their progress reports, and queues Started for those that
-   * have run for `startedAfterMs`.
+   * have run for `startedAfterMs`. After a lapse it queues nothing, because reports would pile up during an outage.
    */
-  check(streams: readonly Stream[], startedAfterMs: number): void {
+  check(streams: readonly Stream[], startedAfterMs: number, hasLapsed = false): void {
     const now = nowMs();
     for (const [key, sinceMs] of this.#declined) if (now - sinceMs > DECLINED_FOR_MS) this.#declined.delete(key);
     this.#unannounced = [];
@@ -228,7 +265,7 @@ export class Leases {
       }
       const ranMs = Date.now() - startedMsOf(lease);
       if (ranMs >= MAX_WAIT_MS) this.longRunning++;
-      if (lease.ended) continue;
+      if (lease.ended || hasLapsed || isClaiming(lease)) continue;
       if (progress !== lease.sentProgress && now >= (lease.progressDueMs ?? 0)) {
         lease.sentProgress = progress;
         lease.progressDueMs = now + PROGRESS_INTERVAL_MS;
@@ -297,9 +334,9 @@ export class Leases {
 
   #onHandlerEnd(lease: Lease, outcome?: Outcome): void {
     const { index, batch } = lease;
-    const startedMs = startedMsOf(lease);
+    const startedMs = batch.states.slotTakenMs(index);
     const durationMs = (batch.states.endedMs[index] as number) - startedMs;
-    const gapMs = index && startedMs - (batch.states.startedMs[index - 1] as number);
+    const gapMs = index && startedMs - batch.states.slotTakenMs(index - 1);
     if (!outcome?.failure || outcome.failure.snooze || this.prefetch.isSlow(durationMs))
       this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
     this.#finish(lease, outcome);
@@ -365,6 +402,20 @@ export class Leases {
     batch.released.push(BigInt(key));
     batch.releasedOver = undefined;
   }
+}
+
+/** Returns 0 unless the execution starts at most once. */
+function graceMsOf({ batch, index }: Lease): bigint {
+  return batch.received.kind(index).atMostOnceGraceMs;
+}
+
+/** Whether the lease is for a run that starts at most once, and has begun. */
+function startsOnce(lease: Lease): boolean {
+  return graceMsOf(lease) > 0 && lease.batch.states.get(lease.index) !== State.WAITING;
+}
+
+function isClaiming(lease: Lease): boolean {
+  return graceMsOf(lease) > 0 && lease.batch.states.isClaiming(lease.index);
 }
 
 function startedMsOf({ batch, index }: Lease): number {

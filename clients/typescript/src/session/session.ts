@@ -55,6 +55,8 @@ export class Session {
   #welcome?: Welcome;
   /** When the session expires unless it is renewed, by `nowMs`. Handlers must stop before then. */
   #validUntilMs = 0;
+  /** When the latest renewed heartbeat was sent. Grace times count from then. */
+  #renewedSentMs = 0;
   readonly #heartbeats: Heartbeats = new Heartbeats(() => ({
     heldTokens: [...this.#leases.heldTokens, ...this.#streams.map(({ fragments }) => fragments.token).filter(Boolean)],
     draining: this.#drain.signal.aborted,
@@ -133,7 +135,7 @@ export class Session {
     await once(this.#drain.signal, "abort");
     if (closed.aborted) return;
     this.#flush();
-    await until(this.#settings.graceMs, () => !this.#leases.awaitsOutcomes);
+    await until(this.#settings.graceMs, () => !this.#leases.awaitsOutcomes && !this.#leases.awaitsOnceOutcomes);
     this.#leases.stopForShutdown();
     await until(SHUTDOWN_STEP_TIMEOUT_MS, () => !this.#leases.running.size);
     this.#leases.releaseStopped();
@@ -169,7 +171,8 @@ export class Session {
       if (joined && nowMs() - beganMs > LONGEST_PAUSE_MS) [pauseMs, reported] = [FIRST_PAUSE_MS, ""];
       if (error && !closed.aborted) {
         if (!this.#heartbeats.hasSentAny && REFUSALS.includes(error.code)) throw error;
-        if (error.reason === "WRONG_CLUSTER" && !this.#streams.length && !this.#valid) {
+        const isOver = !this.#streams.length && !this.#valid && !this.#leases.outlasts(this.#silentMs);
+        if (error.reason === "WRONG_CLUSTER" && isOver) {
           this.#lose("the nodes now belong to a different cluster");
         }
         const cause = causeOf(error);
@@ -202,7 +205,7 @@ export class Session {
     if (!session) this.#opening = response;
     const { name: worker, queues, handlers } = this.#settings;
     const abilities = { sendsReceipts: true, usesExchanges: true, acceptsLargePayloads: true, usesFragments: true };
-    const hello = { worker, queues, session, clusterId, handlers, ...abilities };
+    const hello = { worker, queues, session, clusterId, handlers, claimsStarts: true, ...abilities };
     stream.add({ case: "hello", value: hello });
     stream.sendParts();
     const error = await stream.ended;
@@ -264,6 +267,11 @@ export class Session {
    */
   get #valid(): boolean {
     return nowMs() + 2 * TICK_MS < this.#validUntilMs;
+  }
+
+  /** The time that counts against a grace time, with the same margin as in `#valid`. */
+  get #silentMs(): number {
+    return nowMs() + 2 * TICK_MS - this.#renewedSentMs;
   }
 
   #publishValidity(): void {
@@ -347,13 +355,13 @@ export class Session {
     if (token !== this.#token) this.#post({ kind: "token", token });
     this.#token = token;
     if (!this.#welcome) return;
-    if (!this.#valid && this.#leases.drop())
-      this.#warn("the session was not renewed in time, so the handlers were stopped");
+    if (!this.#valid && this.#leases.lapse(this.#silentMs))
+      this.#warn("the session was not renewed in time, so handlers were stopped");
     for (const stream of this.#streams) {
       if (this.#leases.ackBuffer.isSlow(stream)) this.#heartbeats.probe(stream, this.#streams, this.#welcome);
     }
     this.#heartbeats.check(this.#streams, this.#welcome);
-    this.#leases.check(this.#streams, this.#welcome.startedAfterMs);
+    this.#leases.check(this.#streams, this.#welcome.startedAfterMs, !this.#valid);
     this.#flush();
   }
 
@@ -361,6 +369,7 @@ export class Session {
     const heartbeat = this.#heartbeats.onRenewed(stream, sequence);
     if (!heartbeat || !this.#welcome) return;
     this.#validUntilMs = Math.max(this.#validUntilMs, heartbeat.sentMs + this.#welcome.sessionTtlMs);
+    this.#renewedSentMs = Math.max(this.#renewedSentMs, heartbeat.sentMs);
     this.#publishValidity();
   }
 

@@ -46,9 +46,12 @@ export interface BatchMessage {
   states: SharedArrayBuffer;
 }
 
+/** With `isLeaseOver`, the cluster has refused the start claim because the lease has ended, and nothing is reported. */
+export type Returned = Outcome & { isLeaseOver?: true };
+
 export type ToSession =
   | { kind: "progress"; serial: number; progress: ProgressReport }
-  | ({ kind: "returned"; serial: number; progress?: ProgressReport } & Outcome)
+  | ({ kind: "returned"; serial: number; progress?: ProgressReport } & Returned)
   | { kind: "wake" }
   | { kind: "drain" };
 
@@ -96,7 +99,8 @@ export class Liveness {
  * | RUNNING | SUCCEEDED, FAILED, RETURNED | STOPPED            |
  *
  * SUCCEEDED and FAILED have their outcome in shared memory, because a message costs as much as several short
- * executions. Every other handler that has begun ends with a "returned" message.
+ * executions. Every other handler that has begun ends with a "returned" message. A lease is RUNNING while its
+ * start is being claimed too, because it counts as begun.
  */
 export enum State {
   WAITING,
@@ -118,6 +122,8 @@ const FAILURE_BYTES = 64;
 export class LeaseStates {
   readonly startedMs: Float64Array;
   readonly endedMs: Float64Array;
+  /** How long the start claim has taken before `startedMs`, at least 1. It is 0 without a claim, and during one. */
+  readonly #claimMs: Uint32Array;
   readonly #states: Uint8Array;
   readonly #stopReasons: Uint8Array;
   readonly #results: Uint8Array;
@@ -129,15 +135,16 @@ export class LeaseStates {
 
   constructor(
     size: number,
-    readonly memory = new SharedArrayBuffer(size * (26 + RESULT_BYTES + FAILURE_BYTES)),
+    readonly memory = new SharedArrayBuffer(size * (30 + RESULT_BYTES + FAILURE_BYTES)),
   ) {
     this.startedMs = new Float64Array(memory, 0, size);
     this.endedMs = new Float64Array(memory, 8 * size, size);
     this.#failureBounds = new Uint32Array(memory, 16 * size, 2 * size);
-    this.#states = new Uint8Array(memory, 24 * size, size);
-    this.#stopReasons = new Uint8Array(memory, 25 * size, size);
-    this.#results = new Uint8Array(memory, 26 * size, RESULT_BYTES * size);
-    this.#failures = Buffer.from(memory, (26 + RESULT_BYTES) * size);
+    this.#claimMs = new Uint32Array(memory, 24 * size, size);
+    this.#states = new Uint8Array(memory, 28 * size, size);
+    this.#stopReasons = new Uint8Array(memory, 29 * size, size);
+    this.#results = new Uint8Array(memory, 30 * size, RESULT_BYTES * size);
+    this.#failures = Buffer.from(memory, (30 + RESULT_BYTES) * size);
   }
 
   get(index: number): State {
@@ -147,6 +154,26 @@ export class LeaseStates {
   /** Changes the state if it is `from`, and returns whether it was. */
   change(index: number, from: State, to: State): boolean {
     return Atomics.compareExchange(this.#states, index, from, to) === from;
+  }
+
+  /**
+   * Records that the handler is called now, after its start claim. Returns false if the lease was stopped. It writes
+   * before it reads the state, so `isClaiming` after a successful `stop` proves that the handler is never called.
+   */
+  beginClaimed(index: number, nowMs: number): boolean {
+    Atomics.store(this.#claimMs, index, Math.max(1, nowMs - (this.startedMs[index] as number)));
+    this.startedMs[index] = nowMs;
+    return this.get(index) === State.RUNNING;
+  }
+
+  /** Only for a lease that starts at most once, and has begun. */
+  isClaiming(index: number): boolean {
+    return !Atomics.load(this.#claimMs, index);
+  }
+
+  /** Returns when the lease took its slot, which was before any start claim. */
+  slotTakenMs(index: number): number {
+    return (this.startedMs[index] as number) - (this.#claimMs[index] as number);
   }
 
   /** Returns false unless the lease was RUNNING. A cancel does not change the state, since its outcome is reported. */

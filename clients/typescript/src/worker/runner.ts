@@ -1,6 +1,8 @@
 /** Begins and ends handlers in the handler thread. session/shared.ts describes its protocol with the session thread. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { pause } from "../channels.js";
+import { RaftschedError } from "../errors.js";
 import type { Backend } from "../execution.js";
 import { ExecutionStopped, failureOf, Shutdown, type StopReason, Suspended, unwrapShutdown } from "../failures.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
@@ -9,6 +11,7 @@ import { type BatchMessage, LeaseStates, type Liveness, State, TICK_MS, type ToS
 import type { Encoded } from "../values.js";
 import { type Arrival, Attempt } from "./attempt.js";
 import type { Handlers } from "./handlers.js";
+import { claimStart } from "./start-claim.js";
 
 /** Handlers are begun for this long in one turn of the event loop, so that the application's timers and I/O run too. */
 const TURN_MS = 10;
@@ -118,9 +121,38 @@ export class Runner {
     if (!arrival.states.change(index, State.WAITING, State.RUNNING)) return false;
     const attempt = new Attempt(arrival, index, this);
     this.#running.set(attempt.serial, attempt);
+    const { atMostOnceGraceMs, handler } = attempt.execution.job;
+    const payload = arrival.batch.payload(index);
+    // Without a claim, the snooze for an unknown handler uses up no attempt.
+    if (!atMostOnceGraceMs || !this.handlers.byName.has(handler)) return this.#call(attempt, payload);
+    void this.#claimAndCall(attempt, payload);
+    return false;
+  }
+
+  async #claimAndCall(attempt: Attempt, payload: Uint8Array): Promise<void> {
+    const { execution, serial, signal, states, index } = attempt;
+    try {
+      await claimStart(this.backend.client, execution);
+      // The claim may have taken longer than the session was valid (rule W22).
+      while (wallMs() >= this.liveness.validUntilMs && !signal.aborted) await pause(TICK_MS, signal);
+      signal.throwIfAborted();
+      if (!states.beginClaimed(index, wallMs())) throw new ExecutionStopped(states.stopReason(index) as StopReason);
+    } catch (error) {
+      if (!(error instanceof RaftschedError && error.reason === "LEASE_OVER")) return this.#onThrow(attempt, error);
+      states.endedMs[index] = wallMs();
+      states.change(index, State.RUNNING, State.RETURNED);
+      this.post({ kind: "returned", serial, isLeaseOver: true });
+      this.#running.delete(serial);
+      return this.#resume();
+    }
+    this.#call(attempt, payload);
+  }
+
+  /** Returns whether the handler has returned a promise. */
+  #call(attempt: Attempt, payload: Uint8Array): boolean {
     let value: unknown;
     try {
-      value = this.handlers.call(arrival.batch.payload(index), attempt.execution);
+      value = this.handlers.call(payload, attempt.execution);
     } catch (thrown) {
       this.#onThrow(attempt, thrown);
       return false;

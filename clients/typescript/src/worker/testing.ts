@@ -16,6 +16,8 @@ import { decodeResult, type Encoded, encode, json } from "../values.js";
 import type { Handlers } from "./handlers.js";
 import { testCluster } from "./test-cluster.js";
 
+const DEFAULT_GRACE_MS = 3_600_000;
+
 /** The circumstances of an attempt in a test. */
 export interface TestOptions {
   /** Default: 1. */
@@ -92,7 +94,8 @@ function runOf(
   handlers?: Handlers,
 ): { execution: Execution; flow: Flow } {
   checkOptions(options, TEST_OPTIONS);
-  const { namespace = "default", queue = "default", tenant, maxAttempts = 3 } = defaults;
+  const { namespace = "default", queue = "default", tenant, maxAttempts = 3, atMostOnce } = defaults;
+  const atMostOnceGraceMs = BigInt(atMostOnce ? Math.round(defaults.atMostOnceGraceMs ?? DEFAULT_GRACE_MS) : 0);
   // The execution and its job have the id 1, and the upstreams have the following ids.
   const upstreams = Object.entries(options.upstreams ?? {}).map(([node, result], index) => {
     const id = BigInt(index + 2);
@@ -104,7 +107,7 @@ function runOf(
     jobIds: [1n],
     scheduledForMs: [BigInt(options.scheduledFor?.getTime() ?? 0)],
     attempts: [options.attempt ?? 1],
-    kinds: [{ handler, namespace, queue, tenant, maxAttempts, contentType }],
+    kinds: [{ handler, namespace, queue, tenant, maxAttempts, contentType, atMostOnceGraceMs }],
     upstreams: [{ executionId: 1n, executions: upstreams }],
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });
