@@ -391,6 +391,7 @@ class Context:
                     is_strict=self._block.is_strict(self._index),
                 ),
                 self._block,
+                self._index,
                 namespace=self.namespace,
                 idempotency_key=self.idempotency_key,
                 stopped=partial(_stop_of, weakref.ref(self)),

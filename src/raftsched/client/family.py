@@ -39,13 +39,14 @@ class Family:
         self,
         run: Run,
         block: LeaseBlock,
+        index: int,
         *,
         namespace: str,
         idempotency_key: str,
         stopped: Callable[[], Exception | None],
     ) -> None:
         self.run = run
-        self.steps = Steps(run, block, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
+        self.steps = Steps(run, block, index, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
         self._namespace = namespace
         self._uploads = itertools.count(1)
         # The spawns by number, and the highest number. They change under `run.lock`.

@@ -35,6 +35,7 @@ class Steps:
         self,
         run: Run,
         block: LeaseBlock,
+        index: int,
         *,
         namespace: str,
         idempotency_key: str,
@@ -42,6 +43,8 @@ class Steps:
     ) -> None:
         self.run = run
         self.block = block
+        # Such a run continues during a drain, because a snooze would fail its attempt.
+        self.starts_once = block.settings_of(index).at_most_once_grace_ms > 0
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
@@ -121,7 +124,7 @@ class _Step:
     async def _claim(self) -> dedup_pb2.ClaimResponse:
         run = self._run
         self._refuse_after_stop()
-        if self._steps.block.draining and not self._is_nested:
+        if self._steps.block.draining and not (self._is_nested or self._steps.starts_once):
             await run.wait_for(self._calls, lambda operation: operation.has_begun)
             run.snooze(0, f"the worker is stopping, and leaves {self._identity} to another worker")
         self._operation.has_begun = True
