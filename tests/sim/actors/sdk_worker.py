@@ -5,6 +5,7 @@ Only gRPC, the clocks and the random numbers are replaced. Handlers must be coro
 
 import asyncio
 import itertools
+import operator
 import random
 import sys
 import time
@@ -17,12 +18,16 @@ from unittest import mock
 import grpc.aio
 
 from raftsched import Worker, system
+from raftsched.client import errors
 from raftsched.client.worker import link, runners, streams
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, Runner
-from raftsched.v1 import worker_pb2
+from raftsched.model.errors import LeaseOver
+from raftsched.v1 import dedup_pb2, worker_pb2
+from tests.sim.actors.handler_calls import HandlerCalls
 from tests.sim.actors.service_worker import FIRST_WORKER
 from tests.sim.simulation import Simulation
+from tests.sim.world.calls import CallResult
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Connection
 from tests.sim.world.timeline import Violation
@@ -69,11 +74,44 @@ class _Call:
             self._connection.shut(self._worker)
 
 
+class _HandlerCalls:
+    """The client of a worker's handlers. It can only claim keys and starts, and makes one attempt for each call."""
+
+    def __init__(self, simulation: Simulation, rng: random.Random, addresses: Sequence[str], *_access: None) -> None:
+        self._calls = HandlerCalls(
+            int(addresses[0].partition(":")[0]),
+            nodes=simulation.nodes,
+            timeline=simulation.timeline,
+            network=simulation.network,
+            rng=rng,
+            ledger=simulation.ledger,
+            cluster_ms=lambda: simulation.timeline.true_ms,
+            guard=lambda: operator.call,
+        )
+
+    async def ask(self, call: Callable[[object], Awaitable[object]]) -> object:
+        return await call(SimpleNamespace(_index=0, _keys=SimpleNamespace(call=self._claim)))
+
+    async def _claim(self, _method: object, request: dedup_pb2.ClaimRequest) -> object:
+        answer: asyncio.Future[CallResult] = asyncio.get_running_loop().create_future()
+        self._calls.call("claim", request, lambda found: None if answer.done() else answer.set_result(found))
+        if (found := await answer).response is not None:
+            return found.response
+        if isinstance(found.error, LeaseOver):
+            raise errors.LeaseOver(str(found.error))
+        await asyncio.sleep(_CONNECT_POLL_S)
+        raise errors.Unavailable("the call has failed")
+
+    async def close(self) -> None:
+        """Does nothing, because each call has its own connection."""
+
+
 class SdkWorker:
     """One worker process. Pausing its `loop` makes it vanish without closing its connections."""
 
     def __init__(self, simulation: Simulation, number: int, worker: Worker) -> None:
-        self.loop = SimLoop(simulation.timeline)
+        self.number, self.loop = number, SimLoop(simulation.timeline)
+        self._is_killed = False
         addresses = [f"{number}:{node.number}" for node in simulation.nodes]
         self._serving = self.loop.create_task(self._serve(addresses, worker))
 
@@ -96,8 +134,12 @@ class SdkWorker:
         finally:
             await serving.close()
 
+    def kill(self) -> None:
+        self._is_killed = True
+        self.loop.kill()
+
     def check(self) -> None:
-        if self._serving.done() or self.loop.errors:
+        if not self._is_killed and (self._serving.done() or self.loop.errors):
             raise Violation(f"a worker has failed: {self.loop.errors or self._serving.exception()!r}")
 
 
@@ -158,6 +200,7 @@ def _replacements(simulation: Simulation) -> Iterator[tuple[object, str, object]
             if getattr(module, real.__name__, None) is real:
                 yield module, real.__name__, fake
     yield link, "CreditPolicy", partial(link.CreditPolicy, clock=clock.monotonic)
+    yield link, "HandlerCalls", partial(_HandlerCalls, simulation, rng)
     yield link, "LoopWatch", lambda *_arguments, **_options: None
     yield runners, "Runner", NumberedRunner
     yield streams, "open_channel", open_channel

@@ -69,7 +69,8 @@ class WorkerGroupWatch:
             # The attempt has made progress, or has run for long.
             self._losses[execution], self._crashes[execution] = losses, 0
         self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms
-        if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES:
+        may_repeat = not context.catalog.by_id([row.profile])[0].at_most_once_grace_ms
+        if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES and may_repeat:
             if execution in self._accompanied:
                 raise Violation(f"execution {execution} became a dead letter for a crash that another may have caused")
             self.culprits += 1

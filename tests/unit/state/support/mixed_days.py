@@ -99,7 +99,10 @@ class MixedDay:
     # --- callers ---
 
     def settings(self) -> dict[str, Any]:
-        return as_profile({name: self.pick(*choices) for name, choices in POLICIES.items()})
+        chosen = as_profile({name: self.pick(*choices) for name, choices in POLICIES.items()})
+        if self.node.machine.level >= levels.AT_MOST_ONCE and (grace_ms := self.pick(0, 0, 4_000, 100_000)):
+            chosen |= {"at_most_once": True, "at_most_once_grace_ms": grace_ms}
+        return chosen
 
     def timing(self) -> dict[str, Any]:
         now_ms = self.node.now_ms
@@ -195,7 +198,9 @@ class MixedDay:
     def open(self) -> None:
         if len(self.node.machine.sessions) > 3:
             self.node.do(command_pb2.CloseSession(session=self.some_session()))
-        session = self.node.open_session(*QUEUES, ttl_ms=self.pick(5_000, 600_000))
+        session = self.node.open_session(
+            *QUEUES, ttl_ms=self.pick(5_000, 600_000), claims_starts=self.pick(False, True)
+        )
         if handlers := self.random.sample(HANDLERS, self.pick(0, 1, 2)):
             self.node.do(command_pb2.NameHandlers(session=session, handlers=handlers))
 
@@ -217,8 +222,12 @@ class MixedDay:
     def report(self) -> None:
         if self.blocks:
             node, block = self.node, self.pick(*self.blocks)
-            report = self.pick(node.ack, node.ack, node.start, node.release, node.fail, self.lack_handler)
+            report = self.pick(node.ack, node.ack, node.start, node.release, node.fail, self.lack_handler, self.claim)
             report(block.token, block.executions[self.pick(0, 0, -1) :])
+
+    def claim(self, token: int, executions: list[int]) -> None:
+        claims = [command_pb2.ClaimKey(execution=one, token=token, starts_attempt=True) for one in executions]
+        self.node.do(command_pb2.ChangeKeys(claims=claims))
 
     def lack_handler(self, token: int, executions: list[int]) -> None:
         command = command_pb2.Fail()
