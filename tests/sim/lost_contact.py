@@ -116,7 +116,6 @@ class _Scenario:
     def _crash_leader(self) -> None:
         if leader := self._simulation.leader():
             leader.crash(loses_power=True)
-            self._simulation.timeline.after(int(self._rng.uniform(1, 20) * SECOND_US), leader.start)
 
     def _is_idle(self, recurring: list[int]) -> bool:
         self._simulation.timeline.run_until(self._simulation.timeline.now_us + 5 * SECOND_US)

@@ -309,3 +309,14 @@ def test_a_handler_finds_a_put_key_done_until_it_expires(app: Worker, cluster: L
         cluster.client.create("ship", delay=timedelta(days=days))
     cluster.advance(timedelta(days=32))
     assert seen == [(b"refunded", True), (None, False)]
+
+
+def test_a_task_that_starts_at_most_once_runs(app: Worker, cluster: LocalCluster) -> None:
+    @app.task(at_most_once=True, at_most_once_grace=1)
+    def fax() -> str:
+        return "sent"
+
+    cluster.add_worker(app)
+    sent = fax.send()
+    cluster.run_until_idle()
+    assert sent.result() == "sent"
