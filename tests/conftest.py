@@ -1,6 +1,7 @@
 """Settings for all tests: seeded examples, and a time limit for each test."""
 
 import gc
+import os
 import signal
 from collections.abc import Generator
 
@@ -28,6 +29,12 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 def _grpc_without_fork_support() -> None:
     """This starts gRPC's threads, so it must not happen before a parallel run has forked."""
     disable_fork_support()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Shell workers that tests kill must leave no records in the user's home."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -39,7 +39,8 @@ class Site:
         """Returns the host's token."""
         done = self.admin("host", "add", name, "--output", file, *options)
         assert done.exit_code == 0, done.output
-        assert (token := json.loads(file.read_text())["token"]) not in done.output
+        token = json.loads(file.read_text())["token"]
+        assert token not in done.output
         return token
 
     def client(self, token: str = "") -> SyncClient:
