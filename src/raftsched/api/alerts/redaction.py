@@ -13,7 +13,8 @@ from urllib.parse import quote, unquote
 from raftsched import masking
 
 _SECRET_NAME = re.compile(
-    r"pass(?:w(?:or)?d|phrase|(?![a-z]))|[_-]pwd?$|secret|token|credential|(?:api|access|private|[_-])key|auth$|webhook",
+    r"pass(?:w(?:or)?d|phrase|(?![a-z]))|\B(?<!^OLD)pwd?$|-pwd?$|^pw$|secret|token|credential|webhook|auth$"
+    r"|(?:api|access|private|[_-])key|(?-i:^KEY$)",
     re.IGNORECASE,
 )
 # A variable such as PGPASSFILE or TOKEN_FILE says only where a secret is.
@@ -24,14 +25,19 @@ _ASSIGNMENT = re.compile(
     r"""(?<![\w-])(?:(?P<option>--(?!no-|ask-)[\w-]{1,100}+)[ \t]++|(?P<name>[\w-]{1,100}+)(?:=|["'][ \t]*+:[ \t]*+))"""
     r"""(?=(?P<value>"[^"\n]{1,500}+"|'[^'\n]{1,500}+'|[^\s"'&;,|$`-][^\s"'&;,|]{0,500}+))"""
 )
+_ARGUMENTS = r"[^\n|;]{0,300}?"
+_WORD = r"""["']?((?<=")[^"\n]{1,500}+|(?<=')[^'\n]{1,500}+|[^\s"';|]++)"""
 # The first group of each form is the secret.
 _FORMS = (
     re.compile(r"://[^\s:/@]{0,200}+:([^\s/]{1,500})@"),
     re.compile(r"(?i:\bauthorization[\"']?: *+[\"']?\w++ |\bbearer )([\w.~+/=-]{8,}+)"),
     re.compile(r"(?:hooks\.slack\.com/services|/api/webhooks)/([\w/-]++)"),
-    # The logins in the options of mysql and curl.
-    re.compile(r"\b(?:mysql|mariadb)[^\n|;]{0,200}? -p[\"']?([^\s\"']++)"),
-    re.compile(r"\bcurl [^\n|;]{0,200}?(?:-u|--user) [\"']?[^\s:]{1,200}+:([^\s\"']++)"),
+    re.compile(r"(?i:api-?key|-token): *+([\w.~+/=-]{8,}+)"),
+    # The password options of common programs.
+    re.compile(rf"\b(?:mysql|mariadb){_ARGUMENTS} -p{_WORD}"),
+    re.compile(rf"\b(?:sshpass|mongo){_ARGUMENTS} -p *+{_WORD}"),
+    re.compile(rf"\bredis-cli{_ARGUMENTS} -a ++{_WORD}"),
+    re.compile(rf"\bcurl{_ARGUMENTS} (?:-[A-Za-z]{{0,9}}u|--user)[ =]*+[^\s:]{{1,200}}+:{_WORD}"),
     # The tokens of AWS, GitHub, GitLab, Slack and Stripe, and JSON Web Tokens.
     re.compile(r"\b(A[KS]IA[A-Z0-9]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[a-z]-|[rs]k_live_)[\w-]{10,}+)"),
     re.compile(r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]++\.[\w-]++)"),

@@ -72,6 +72,11 @@ async def test_a_skipped_run_names_its_queue(core: LocalCore, client: Client, re
         ({"env": {"DB": "postgres://app:s3cr%40t@db/x"}}, "wrong s3cr@t", "wrong ***"),
         ({"command": "PGPASSWORD='a b c' psql --password hunter2"}, "a b c, hunter2", "***, ***"),
         ({"command": "mysqldump -u root -phunter2 db; curl -u ann:sesame x"}, "hunter2 sesame", "*** ***"),
+        (
+            {"command": "sshpass -p 'a b' ssh x; redis-cli -a sesame", "env": {"DBPW": "xyz"}},
+            "a b sesame xyz",
+            "*** *** ***",
+        ),
         ({"env": {"PASSWORD": "unguessable"}}, "the end of its output:\nssable x", "the end of its output:\n… x"),
         ({}, "cannot reach redis://:p@ss@cache:6379/0", "cannot reach redis://:***@cache:6379/0"),
         ({}, "url=https://x/?access_token=abc123&page=2", "url=https://x/?access_token=***&page=2"),
