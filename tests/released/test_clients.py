@@ -195,8 +195,15 @@ def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tm
     assert job(*later)["id"] == job(*later)["id"]
     series = job("create", "h", "--cron=0 9 * * *", "--tz=Asia/Tokyo")["id"]
     assert job("update", series, "--cron=0 10 * * *")["time_zone"] == "Asia/Tokyo"
-    (tmp_path / "crontab").write_text("0~30 4 * * Monday /bin/true\n")
-    command("crontab", "import", tmp_path / "crontab", "--tz=UTC", nodes=nodes)
+
+    def sync(crontab: str) -> list[str]:
+        (tmp_path / "crontab").write_text(crontab)
+        found = command("--json", "crontab", "import", tmp_path / "crontab", "--tz=UTC", "--sync", nodes=nodes).document
+        assert any("lack at_most_once" in note["reason"] for note in found["notes"])
+        return [line["outcome"] for line in found["lines"]]
+
+    assert sync("0~30 4 * * Monday /bin/true\n@yearly /a\n@yearly /b\n") == ["registered"] * 3
+    assert sync("0~30 4 * * Monday /bin/true\n@monthly /a\n") == ["unchanged", "replaced", "cancelled"]
     assert str(FIRST) in command("cluster", "status", nodes=nodes).output
 
 

@@ -5,9 +5,11 @@ each line on which they would disagree gets a note. The cron expressions are val
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
 from raftsched.cli.parsing.text_files import has_undecoded, without_undecoded
 from raftsched.model.cron_dialects import weekday_warning
 from raftsched.saved_text import decode_text
@@ -51,13 +53,20 @@ _COMMAND_FLAGS = re.compile(r"(?:-[nqs]+\s+)+")
 # A lone carriage return ends a line only if a crontab line seems to follow. It may also be part of a command, as the
 # argument of `tr -d`.
 _LINE_END = re.compile(r"\r{0,2}\n|\r(?=[ \t]*(?:[\r#@*0-9]|\w+=))")
+_NAME_COMMENT = re.compile(r"#+\s*name\s*:\s*(.*)", re.IGNORECASE | re.DOTALL)
+_COMMENTED_SCHEDULE = re.compile(rf"#++\s*+(?:@[a-z]+\s|[0-9*~H]\S*+\s++{_FIELD}\s++{_FIELD}\s)", re.IGNORECASE)
+_JOB_NAME = re.compile(r"\w[\w./+-]{0,119}")
+_PASSWORD_ADVICE = (
+    "Every viewer of the cluster can read it. Move it out of the crontab, into a variable in a file on the host, and "
+    "start the worker with: raftsched worker --shell --env-file FILE"
+)
 
 # Variables that cron daemons act on. raftsched only passes them to the command's environment, and prints these notes.
 _ONLY_ENVIRONMENT = {
     "MAILTO": "output is not mailed; the shell worker logs it",
     "MAILFROM": "output is not mailed; the shell worker logs it",
     "RANDOM_DELAY": "starts are not delayed by it; see --jitter",
-    "CRON_WITHIN": "occurrences are never dropped for being late",
+    "CRON_WITHIN": "is ignored; see --start-deadline",
     "TZ": "only the commands see this zone; CRON_TZ or --tz sets the zone of the schedules",
 }
 
@@ -92,12 +101,18 @@ class Remark:
 
 @dataclass
 class Crontab:
-    """A parsed crontab. Lines in `refused` are not among `entries`."""
+    """A parsed crontab. Lines in `refused` are not among `entries`.
+
+    `names` maps the number of a schedule line, even a refused one, to the name in the `# name:` comment above it.
+    `passwords` has a warning for each line that seems to hold one. No text is masked yet.
+    """
 
     entries: list[Entry] = field(default_factory=list)
     refused: list[Remark] = field(default_factory=list)
     notes: list[Remark] = field(default_factory=list)
     has_unreadable_setting: bool = False
+    names: dict[int, str] = field(default_factory=dict)
+    passwords: list[Remark] = field(default_factory=list)
 
 
 class _InvalidLine(Exception):
@@ -112,13 +127,43 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
     reader = _Reader(system, dialect)
     whole = decode_text(content)
     lines = _LINE_END.split(whole) if "\n" in whole.rstrip() else re.split(r"\r\n?|\n", whole)
-    texts = ((number, line.lstrip().rstrip(" \t\r")) for number, line in enumerate(lines, start=1))
+    texts = [(number, line.lstrip().rstrip(" \t\r")) for number, line in enumerate(lines, start=1) if line]
     used = [(number, text) for number, text in texts if text and not text.startswith("#")]
     if len(used) > _MAX_LINES:
         raise ValueError(f"the file has more than {_MAX_LINES:,} lines besides comments, the limit; split it")
     for number, text in used:
         reader.read(number, text, has_line_end=number < len(lines))
+    _read_names(texts, reader.crontab)
     return reader.crontab
+
+
+def _read_names(texts: list[tuple[int, str]], crontab: Crontab) -> None:
+    """Gives the name in each `# name:` comment to the next line that is neither a setting nor blank.
+
+    A schedule line that is commented out takes its name with it. A comment that cannot be used gets only a note,
+    because it may have been written for people.
+    """
+    # The schedule's line number, and then the comment's line number, text and name.
+    found: list[tuple[int, int, str, str]] = []
+    pending: tuple[int, str, str] | None = None
+    for number, text in texts:
+        if comment := _NAME_COMMENT.fullmatch(text):
+            pending = number, without_undecoded(text), comment[1]
+        elif text.startswith("#"):
+            pending = None if _COMMENTED_SCHEDULE.match(text) else pending
+        elif pending and text and not _LIKE_A_SETTING.match(text):
+            found.append((number, *pending))
+            pending = None
+    counts = Counter(name for *_, name in found)
+    for number, comment_line, text, name in found:
+        if not _JOB_NAME.fullmatch(name):
+            problem = "a name is one word of up to 120 letters, digits and _ . / + -"
+        elif counts[name] > 1:
+            problem = f"{counts[name]:,} lines have the name {name}"
+        else:
+            crontab.names[number] = name
+            continue
+        crontab.notes.append(Remark(comment_line, text, f"this comment does not name the job: {problem}"))
 
 
 class _Reader:
@@ -156,13 +201,16 @@ class _Reader:
         if "\0" in text:
             raise _InvalidLine("the line contains a NUL byte")
         if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
-            raise _InvalidLine(
-                f"{in_front[1]} belongs on a line of its own, before the schedule; or quote the whole value"
-            )
+            shown = masked_line(in_front[1])
+            raise _InvalidLine(f"{shown} belongs on a line of its own, before the schedule; or quote the whole value")
         if assignment := _parse_assignment(text):
             name, value = assignment
             self._environment[name] = value
             self._unreadable.pop(name, None)
+            if is_secret_setting(name, value):
+                self.crontab.passwords.append(
+                    Remark(number, text, f"{name} seems to hold a password. {_PASSWORD_ADVICE}")
+                )
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
             raise _InvalidLine("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
@@ -197,6 +245,9 @@ class _Reader:
         zone = "" if self._dialect == "debian" else self._environment.get("CRON_TZ", "")
         entry = Entry(number, text, expression, zone, user, command, stdin, dict(self._environment), rest)
         self.crontab.entries.append(entry)
+        if places := password_places(rest):
+            reason = f"the command seems to hold a password, in {' and '.join(places[:5])}. {_PASSWORD_ADVICE}"
+            self.crontab.passwords.append(Remark(number, text, reason))
         return [*notes, *_entry_notes(entry, self._dialect)]
 
 

@@ -1,6 +1,10 @@
-"""The sample crontabs, and the lines that they are expected to give."""
+"""The sample crontabs with the lines that they are expected to give, and helpers that run an import."""
 
+import json
 from pathlib import Path
+from typing import Any
+
+from tests.unit.cli.conftest import CommandLine
 
 DIRECTORY = Path(__file__).parent / "data" / "crontabs"
 
@@ -25,3 +29,19 @@ LINES = {
 }
 # File -> (line, reason) of each refused line.
 REFUSED = {"ferry": [(5, "@reboot")]}
+
+
+def written(directory: Path, text: str) -> str:
+    file = directory / "tab"
+    file.write_text(text)
+    return str(file)
+
+
+def outcomes(document: dict[str, Any]) -> dict[int, str]:
+    return {line["line"]: line["outcome"] for line in document["lines"]}
+
+
+def imported(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
+    result = cli.run("--json", "crontab", "import", *arguments)
+    assert result.exit_code == code, (result.output, result.exception)
+    return json.loads(result.stdout)

@@ -13,14 +13,15 @@ import pytest
 from click.testing import CliRunner
 from cronsim import CronSim
 
-from raftsched.cli.crontab.commands import _register
 from raftsched.cli.crontab.file import parse_crontab
-from raftsched.cli.crontab.jobs import ImportOptions, plan
+from raftsched.cli.crontab.jobs import ImportOptions
+from raftsched.cli.crontab.plans import plan_import
+from raftsched.cli.crontab.rollout import Mode, Rollout
 from raftsched.cli.main import main
-from raftsched.client import OverlapPolicy, SyncClient
+from raftsched.client import SyncClient
 from raftsched.model.zones import zone
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED
+from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED, imported, outcomes, written
 from tests.waiting import until
 
 CRONTAB = """\
@@ -38,25 +39,9 @@ CRON_TZ=Mars/Olympus
 """
 
 
-def written(directory: Path, text: str = CRONTAB) -> str:
-    file = directory / "tab"
-    file.write_text(text)
-    return str(file)
-
-
-def outcomes(document: dict[str, Any]) -> dict[int, str]:
-    return {line["line"]: line["outcome"] for line in document["lines"]}
-
-
-def imported(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
-    result = cli.run("--json", "crontab", "import", *arguments)
-    assert result.exit_code == code, result.output
-    return json.loads(result.stdout)
-
-
 @pytest.mark.cluster
 def test_valid_lines_are_registered_and_invalid_ones_reported(cli: CommandLine, tmp_path: Path) -> None:
-    document = imported(cli, written(tmp_path), "--tz", "UTC", code=1)
+    document = imported(cli, written(tmp_path, CRONTAB), "--tz", "UTC", code=1)
     lines = {line["line"]: line for line in document["lines"]}
     assert outcomes(document) == {
         4: "registered",
@@ -80,6 +65,7 @@ def test_valid_lines_are_registered_and_invalid_ones_reported(cli: CommandLine, 
         "user": None,
     }
     assert (job["name"], job["overlap"], job["retry"]["max_attempts"]) == (lines[4]["name"], "SKIP", 1)
+    assert (job["at_most_once"], job["start_deadline_ms"]) == (True, 3_600_000)
     assert lines[4]["next_run_times"][0] == job["next_run_time"]
     assert lines[5]["name"] != lines[6]["name"]
 
@@ -98,7 +84,7 @@ def test_importing_again_registers_nothing(cli: CommandLine, tmp_path: Path) -> 
 def test_a_changed_file_leaves_the_old_jobs_until_sync_cancels_them(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
     kept, changed = imported(cli, file)["lines"]
-    written(tmp_path, "0 1 * * * a\n0 3 * * * b\n")
+    written(tmp_path, "0 1 * * * a\n0 3 * * * c\n")
     reported = imported(cli, file)
     assert outcomes(reported) == {1: "unchanged", 2: "registered", 0: "left"}
     synced = imported(cli, file, "--sync")
@@ -139,12 +125,16 @@ def test_a_line_is_registered_again_after_its_job_was_deleted(cli: CommandLine, 
 
 @pytest.mark.cluster
 def test_imports_at_the_same_time_register_a_line_once(cli: CommandLine) -> None:
-    options = ImportOptions("same time", "", "idle", "UTC", None, OverlapPolicy.SKIP, 1, None, None)
-    planned, _ = plan(parse_crontab(b"0 1 * * * a\n0 2 * * * b\n0 3 * * * c\n", system=False), options)
-    with SyncClient([cli.nodes]) as client, ThreadPoolExecutor(4) as pool:
-        for job in planned:
-            lines = pool.map(lambda one: _register(client, one, sync=False), [job] * 4)
-            assert sorted(line.outcome for line in lines) == ["registered", *["unchanged"] * 3]
+    crontab = parse_crontab(b"0 1 * * * a\n0 2 * * * a\n0 3 * * * c\n", system=False)
+    with SyncClient([cli.nodes]) as client, ThreadPoolExecutor(6) as pool:
+
+        def run(source: str) -> int:
+            rollout = Rollout(client, ImportOptions(source, "same-time", "UTC"), Mode(), lambda _text: None)
+            return sum(one.changed for one in rollout.run(crontab, lambda _plan: None).results.values())
+
+        assert sum(pool.map(run, ["one", "two"] * 3)) <= 6
+        jobs = sorted((job.labels["crontab.source"], job.cron) for job in client.list(queue="same-time"))
+    assert jobs == [(source, f"0 {hour} * * *") for source in ("one", "two") for hour in (1, 2, 3)]
 
 
 @pytest.mark.cluster
@@ -163,16 +153,22 @@ def test_a_paused_job_is_not_registered_again(cli: CommandLine, tmp_path: Path) 
 
 
 @pytest.mark.cluster
-def test_sync_fails_if_it_cannot_cancel_a_running_job(cli: CommandLine, tmp_path: Path) -> None:
-    file = written(tmp_path, f"0 1 * * * touch {tmp_path}/runs; sleep 60\n")
-    (running,) = imported(cli, file, "--queue", SHELL_QUEUE)["lines"]
-    triggered = cli.document("job", "trigger", str(running["job_id"]))
+def test_a_running_command_finishes_after_its_line_is_edited_and_removed(cli: CommandLine, tmp_path: Path) -> None:
+    command = f"touch {tmp_path}/runs; until test -e {tmp_path}/end; do sleep 0.05; done"
+    arguments = (written(tmp_path, f"0 1 1 6 * {command}\n"), "--queue", SHELL_QUEUE, "--user-format")
+    (running,) = imported(cli, *arguments)["lines"]
+    execution = str(cli.document("job", "trigger", running["name"])["execution_id"])
     until((tmp_path / "runs").exists, "the command runs")
+    written(tmp_path, f"0 4 1 6 * {command}\n")
+    (edited,) = imported(cli, *arguments, "--sync")["lines"]
+    assert (edited["outcome"], edited["job_id"]) == ("replaced", running["job_id"])
     written(tmp_path, "# nothing\n")
-    assert outcomes(imported(cli, file, code=1)) == {0: "left"}
-    (left,) = imported(cli, file, "--sync", code=1)["lines"]
-    assert (left["outcome"], left["job_id"]) == ("left", running["job_id"])
-    cli.text("execution", "cancel", str(triggered["execution_id"]))
+    assert outcomes(imported(cli, *arguments, code=1)) == {0: "left"}
+    assert outcomes(imported(cli, *arguments, "--sync")) == {0: "cancelled"}
+    assert outcomes(imported(cli, *arguments, "--sync")) == {}
+    (tmp_path / "end").touch()
+    cli.wait_for_state(running["job_id"], "CANCELLED")
+    assert cli.document("execution", "get", execution)["state"] == "SUCCEEDED"
 
 
 @pytest.mark.cluster
@@ -196,14 +192,15 @@ def test_refused_lines_are_named_though_the_namespace_is_new(cli: CommandLine, t
 def test_other_options_differ_until_sync_replaces_the_job(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, "0 1 * * * a\n")
     (first,) = imported(cli, file)["lines"]
-    (differing,) = imported(cli, file, "--queue", "other", "--run-timeout", "1h", code=1)["lines"]
+    other = ("--run-timeout", "1h", "--start-deadline", "0s", "--no-at-most-once")
+    (differing,) = imported(cli, file, *other, code=1)["lines"]
     assert (differing["outcome"], differing["job_id"]) == ("differs", first["job_id"])
-    assert "queue, run-timeout" in differing["reason"]
-    (replaced,) = imported(cli, file, "--queue", "other", "--run-timeout", "1h", "--sync")["lines"]
-    assert replaced["outcome"] == "replaced"
+    assert "run-timeout, start-deadline, at-most-once" in differing["reason"]
+    (replaced,) = imported(cli, file, *other, "--sync")["lines"]
+    assert (replaced["outcome"], replaced["job_id"]) == ("replaced", first["job_id"])
     job = cli.document("job", "get", str(replaced["job_id"]))
-    assert (job["queue"], job["run_timeout_ms"]) == ("other", 3_600_000)
-    assert outcomes(imported(cli, file, "--queue", "other", "--run-timeout", "1h")) == {1: "unchanged"}
+    assert (job["run_timeout_ms"], job["start_deadline_ms"], job["at_most_once"]) == (3_600_000, None, False)
+    assert outcomes(imported(cli, file, *other)) == {1: "unchanged"}
     assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
     assert outcomes(imported(cli, file)) == {1: "unchanged"}
 
@@ -223,7 +220,7 @@ def test_standard_input_needs_a_source(cli: CommandLine) -> None:
     assert (code, error["message"]) == (2, "standard input has no name: give --source")
     document = cli.document("crontab", "import", "-", "--source", "ada@host", "--user", "ada", given=b"0 1 * * * a\n")
     (line,) = document["lines"]
-    assert line["name"].startswith("crontab:ada@host:")
+    assert document["source"] == "ada@host"
     assert line["user"] == "ada"
 
 
@@ -242,6 +239,12 @@ def test_a_possible_user_column_requires_an_option(tmp_path: Path) -> None:
         (("/no/such/file",), "No such file"),
         (("--system", "--user", "x", "FILE"), "--user is for files without a user column"),
         (("--tz", "Mars/Olympus", "FILE"), "is not a time zone"),
+        (("--jitter", "1h", "--start-deadline", "1h", "FILE"), "must be longer than --jitter"),
+        (("--no-at-most-once", "--at-most-once-grace", "1h", "FILE"), "has no effect"),
+        (("--move-from", "db1", "FILE"), "needs --sync"),
+        (("--plan", "FILE"), "give only one"),
+        (("--write", "FILE", "FILE"), "must end in .yaml"),
+        (("--write", "/no/such/jobs.yaml", "FILE"), "directory is missing"),
     ],
 )
 def test_wrong_usage_exits_with_2(tmp_path: Path, arguments: tuple[str, ...], reason: str) -> None:
@@ -321,9 +324,8 @@ def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: 
     old_page.parent.mkdir(parents=True)
     old_page.touch()
     os.utime(old_page, (0, 0))
-    options = ImportOptions(name, "", SHELL_QUEUE, "UTC", None, OverlapPolicy.SKIP, 1, None, None)
-    planned, _ = plan(parse_crontab((DIRECTORY / name).read_bytes(), system=True), options)
-    for job in planned:
+    crontab = parse_crontab((DIRECTORY / name).read_bytes(), system=True)
+    for job in plan_import(crontab, ImportOptions(name, SHELL_QUEUE, "UTC")).planned:
         payload = inside(sandbox, job.spec.payload)
         created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", json.dumps(payload))
         cli.wait_for_state(created["id"], "SUCCEEDED")

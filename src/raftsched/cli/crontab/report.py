@@ -1,0 +1,210 @@
+"""Turns the outcome of an import into its report: a row for each line, the plan as `apply` prints it, and notes.
+
+Every text that quotes the crontab passes through this module, which masks its passwords.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+
+import click
+
+from raftsched.cli.apply.report import print_results
+from raftsched.cli.crontab.file import Remark
+from raftsched.cli.crontab.jobs import ImportedJob, next_runs
+from raftsched.cli.crontab.passwords import masked, masked_line, masked_value
+from raftsched.cli.crontab.plans import PlannedJob
+from raftsched.cli.crontab.rollout import Mode, Outcome
+from raftsched.cli.parsing.values import wall_clock_ms
+from raftsched.cli.printing.escapes import escape_controls
+from raftsched.cli.printing.output import local_time, print_table, shortened
+from raftsched.client import Ensured, EnsureOutcome, FieldDifference
+
+_SHOWN_RUNS = 3
+# The settings that jobs of earlier releases, and those of a cluster below level 6, lack. Without --sync, a job differs
+# in one of them only if its option was given.
+NEWER_SETTINGS = ("start_deadline", "at_most_once", "at_most_once_grace")
+
+
+@dataclass(frozen=True)
+class Line:
+    """The import's outcome for one line. `line` is 0 for an existing job whose line is no longer in the file.
+
+    `outcome` is one of: registered, unchanged, replaced, differs, refused, cancelled, left, would register, would
+    replace, would cancel. "replaced" means updated in place. "differs" and "left" mean that a job needs an update or a
+    cancellation that was not made.
+    """
+
+    line: int
+    outcome: str
+    text: str
+    name: str = ""
+    job_id: int | None = None
+    next_run_times: Sequence[datetime] = ()
+    user: str | None = None
+    reason: str = ""
+
+
+@dataclass(frozen=True)
+class Report:
+    """All that an import prints. `results` is None if the import has not asked the cluster."""
+
+    outcome: Outcome
+    mode: Mode
+    lines: list[Line]
+    results: list[Ensured] | None
+    notes: list[Remark]
+    warnings: list[Remark]
+
+    def document(self) -> dict[str, Any]:
+        options = self.outcome.plan.options
+        return {
+            "source": options.source,
+            "time_zone": options.time_zone,
+            "lines": self.lines,
+            "notes": [*self.notes, *self.warnings],
+            "application": options.application,
+            "results": self.results or [],
+        }
+
+    def print(self) -> None:
+        def row(line: Line) -> tuple[Any, ...]:
+            runs = "\n".join(local_time(run) for run in line.next_run_times)
+            return (line.line or None, line.outcome, line.job_id, line.user, runs, line.name, shortened(line.text, 60))
+
+        taken, options = [line for line in self.lines if line.outcome != "refused"], self.outcome.plan.options
+        columns = ("line", "outcome", "job", "user", "next runs", "name", "text")
+        empty = "no line was taken" + ("" if self.lines else ": the file has no schedule line")
+        print_table(columns, map(row, taken), empty=empty)
+        if self.results:
+            click.echo()
+            print_results(self.results, dry_run=self.mode.dry_run, read={})
+        click.echo(escape_controls(f"\nsource: {options.source}; queue: {options.queue}"))
+        click.echo(f"time zone where no CRON_TZ is set: {options.time_zone}")
+        for line in taken:
+            if line.reason:
+                click.echo(f"line {line.line}: {line.reason}" if line.line else f"job {line.job_id}: {line.reason}")
+        for kind, remarks in (("note", self.notes), ("warning", self.warnings)):
+            for one in remarks:
+                where = f"line {one.line}: " if one.line else ""
+                click.echo(escape_controls(f"{where}{kind}: {one.reason}"), err=kind == "warning")
+        for line in self.lines:
+            if line.outcome == "refused":
+                text = f"line {line.line} refused: {line.reason[:500]}\n    {line.text[:200]}"
+                click.echo(escape_controls(text), err=True)
+
+
+def report_of(
+    outcome: Outcome, mode: Mode | None, notes: Sequence[Remark], warnings: Sequence[Remark], given: Collection[str]
+) -> Report:
+    """Builds the report. `mode` is None without a cluster. `given` has the NEWER_SETTINGS whose option was given."""
+    plan = outcome.plan
+    lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in map(_masked, plan.refused)]
+    lines += [_line(one, outcome.results.get(one.line.entry.line), mode, given) for one in plan.planned]
+    lines.sort(key=lambda line: line.line)
+    notes, warnings, results = [*notes], [*warnings, *plan.warnings], None
+    if mode is not None:
+        lines += _lines_of_removed(outcome, mode)
+        changed = [(one, outcome.results.get(one.line.entry.line)) for one in plan.planned]
+        results = [_with_masked_payload(result, one) for one, result in changed if result] + outcome.pruned
+        if mode.sync:
+            warnings += _mass_cancellation(outcome, mode)
+        elif count := sum(1 for one in plan.planned if one.job and one.job.has_hashed_name):
+            reason = (
+                f"{count:,} jobs are from an earlier release; --sync gives them readable names and the new defaults"
+            )
+            notes.append(Remark(0, "", reason))
+    return Report(outcome, mode or Mode(), lines, results, [*map(_masked, notes)], [*map(_masked, warnings)])
+
+
+def _masked(remark: Remark) -> Remark:
+    return Remark(remark.line, masked_line(remark.text), masked(remark.reason))
+
+
+def _line(one: PlannedJob, result: Ensured | None, mode: Mode | None, given: Collection[str]) -> Line:
+    job_id, reason = (result.id or None) if result else (one.job and one.job.id), ""
+    if mode is None:
+        word = "would register"
+    elif result is None:
+        differences = ", ".join(_differences(one, given))
+        word = "differs" if differences else "unchanged"
+        reason = differences and f"registered before with another {differences}; --sync replaces it"
+    elif not result.changed:
+        word = "unchanged"
+    elif result.outcome in (EnsureOutcome.CREATED, EnsureOutcome.REVIVED):
+        word = "would register" if mode.dry_run else "registered"
+    else:
+        word = "would replace" if mode.dry_run else "replaced"
+    entry, runs = one.line.entry, next_runs(one.spec, wall_clock_ms(), _SHOWN_RUNS)
+    return Line(entry.line, word, masked(entry.text), one.spec.name or "", job_id, runs, one.line.traits.user, reason)
+
+
+def _differences(one: PlannedJob, given: Collection[str]) -> list[str]:
+    """Names what --sync would change in a line's job, apart from its name and labels."""
+    assert one.job is not None
+    assert one.was is not None
+    old, new, was, now = one.job.spec, one.spec, one.was, one.line.traits
+    pairs = {
+        "command": ((one.job.shell.command, was.stdin), (now.command, now.stdin)),
+        "schedule": (was.schedule, now.schedule),
+        "time zone": (was.time_zone, now.time_zone),
+        "user": (was.user, now.user),
+        "environment": (was.environment, now.environment),
+        "queue": (old.queue, new.queue),
+        "overlap": (old.overlap, new.overlap),
+        "max-attempts": (old.retry, new.retry),
+        **{
+            name.replace("_", "-"): (getattr(old, name), getattr(new, name))
+            for name in ("run_timeout", "jitter", *given)
+        },
+    }
+    return [name for name, (before, after) in pairs.items() if before != after]
+
+
+def _lines_of_removed(outcome: Outcome, mode: Mode) -> Iterator[Line]:
+    def left(job: ImportedJob, reason: str) -> Line:
+        return Line(0, "left", "", job.name, job.id, reason=reason)
+
+    for job in outcome.plan.kept:
+        yield left(job, "no accepted line matches this job; it stays as it is, since its line may be a refused one")
+    for job in outcome.plan.gone:
+        if not mode.sync:
+            yield left(job, "no accepted line matches this job; --sync cancels it")
+        elif job.id in outcome.obstacles:
+            yield left(job, outcome.obstacles[job.id])
+        else:
+            yield Line(0, "would cancel" if mode.dry_run else "cancelled", "", job.name, job.id)
+
+
+def _mass_cancellation(outcome: Outcome, mode: Mode) -> Iterator[Remark]:
+    """Warns if the file looks like another crontab: it cancels all jobs, or half of them and brings new ones."""
+    plan = outcome.plan
+    staying, gone = len(plan.kept) + sum(1 for one in plan.planned if one.job), len(plan.gone)
+    if gone and (not staying or (gone >= staying and any(one.job is None for one in plan.planned))):
+        count = f"{gone:,} of the {gone + staying:,}" if staying else f"ALL {gone:,}"
+        yield Remark(
+            0,
+            "",
+            f"this import {'would cancel' if mode.dry_run else 'has cancelled'} {count} jobs that the queue "
+            f"{plan.options.queue} had from {plan.options.source}. If they are from another host's crontab, give each "
+            "crontab its own --queue or --source, and import both again",
+        )
+
+
+def _with_masked_payload(result: Ensured, one: PlannedJob) -> Ensured:
+    """Replaces the payload's difference by those of its parts. The cluster's excerpt may begin within a password."""
+    differences = [difference for difference in result.differences if difference.field != "payload"]
+    if one.job is not None and len(differences) < len(result.differences):
+        old, new = one.job.shell, one.line
+        for name, before, after in (
+            ("command", old.command, new.entry.command),
+            ("stdin", old.stdin, new.entry.stdin),
+            ("user", old.user or "", new.traits.user or ""),
+        ):
+            differences += [FieldDifference(f"payload.{name}", masked(before), masked(after))] * (before != after)
+        for name in sorted(old.env.keys() | new.entry.environment.keys()):
+            values = old.env.get(name), new.entry.environment.get(name)
+            shown = ("" if value is None else masked_value(name, value) or '""' for value in values)
+            differences += [FieldDifference(f"payload.env.{name}", *shown)] * (values[0] != values[1])
+    return replace(result, differences=tuple(differences))

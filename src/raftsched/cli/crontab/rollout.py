@@ -1,0 +1,273 @@
+"""Reads a crontab's jobs from the cluster, and carries out the plan of its import.
+
+`apply` does the work, except that it cannot rename a job. So a job that changes its name, such as one with the hashed
+name of an earlier release, is first updated in place. That update is atomic and keeps the job's id and next tick. A
+repeated import recognizes the job under either name, so an import may be interrupted at any point.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, fields, replace
+from typing import Any
+
+from raftsched.cli.crontab.file import Crontab, Remark
+from raftsched.cli.crontab.jobs import HOST_LABEL, SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job
+from raftsched.cli.crontab.plans import ImportPlan, PlannedJob, plan_import
+from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.printing.progress import Show
+from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
+from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, OwnedByOther, UnknownName
+from raftsched.client.messages.convert import encode_payload
+from raftsched.model import levels
+
+# A recurring job in one of these states may still run.
+_UNFINISHED_STATES = (JobState.SCHEDULED, JobState.PAUSED)
+# An import is planned up to this many times while concurrent imports take the names that it has chosen.
+_ROUNDS = 20
+
+
+@dataclass(frozen=True)
+class Mode:
+    """What an import may do. Without `sync`, it only creates the jobs of new lines."""
+
+    sync: bool = False
+    dry_run: bool = False
+    # The queue whose jobs of the same source join the import, or "".
+    move_from: str = ""
+
+
+@dataclass
+class Outcome:
+    """What an import has done, or would do."""
+
+    plan: ImportPlan
+    # The effect on the job of each line, by the line's number. Without --sync, only new lines have one.
+    results: dict[int, Ensured] = field(default_factory=dict)
+    pruned: list[Ensured] = field(default_factory=list)
+    # Why a job whose line is gone could not be cancelled, by its id.
+    obstacles: dict[int, str] = field(default_factory=dict)
+
+
+class _Outdated(Exception):
+    """Another caller has made or renamed a job since the plan read the jobs."""
+
+
+class Rollout:
+    """One import into a cluster. Its methods raise the SDK's errors, and Failure."""
+
+    def __init__(self, client: SyncClient, options: ImportOptions, mode: Mode, show: Show) -> None:
+        self._client, self._mode, self._show = client, mode, show
+        self._level = client.status(linearizable=True).level
+        self._lacks_at_most_once = options.at_most_once and self._level < levels.AT_MOST_ONCE
+        if self._lacks_at_most_once:
+            options = replace(options, at_most_once=False, at_most_once_grace=None)
+        self._options = options
+        self._hosts = {options.queue, mode.move_from} - {""}
+        # Names that another application owns, although no job may have them any more.
+        self._owned_names: set[str] = set()
+
+    def run(self, crontab: Crontab, check: Callable[[ImportPlan], None]) -> Outcome:
+        """Plans and makes the import. `check` is called with the plan before anything changes."""
+        for _ in range(_ROUNDS):
+            try:
+                plan = self._plan(crontab)
+                check(plan)
+                return self._sync(plan) if self._mode.sync else self._create_new(plan)
+            except (_Outdated, NameTaken):
+                continue
+        raise Failure("other callers keep changing the jobs of this host", advice="repeat the command")
+
+    def _plan(self, crontab: Crontab) -> ImportPlan:
+        found = self._jobs_of_source()
+        jobs = [job for job in found if job.host in self._hosts]
+        plan = plan_import(crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync)
+        if self._lacks_at_most_once:
+            reason = (
+                f"the jobs lack at_most_once, which needs level {levels.AT_MOST_ONCE}; the cluster runs level "
+                f"{self._level}, so a command may start twice. Import with --sync again after the upgrade"
+            )
+            plan.warnings.append(Remark(0, "", reason))
+        if plan.planned and not jobs and (others := Counter(job.host for job in found)):
+            (host, count), more = others.most_common(1)[0], len(others) - 1
+            reason = (
+                f"the queue {host}{f' (and {more:,} more)' if more else ''} has {count:,} jobs from "
+                f"{self._options.source} too, which keep running. That is right for another host's crontab. If this "
+                f"crontab has changed its queue, its work is doubled until you import it with --sync --move-from {host}"
+            )
+            plan.warnings.append(Remark(0, "", reason))
+        return plan
+
+    def _jobs_of_source(self) -> list[ImportedJob]:
+        """Returns the jobs of the crontab's source on all hosts, oldest first."""
+        try:
+            found = [*self._client.list(labels={SOURCE_LABEL: self._options.source}, linearizable=True)]
+        except UnknownName:
+            # Nothing was ever registered in the namespace.
+            return []
+        whole = (self._client.get(job.id) if job.omitted_payload_bytes else job for job in found if _counts(job))
+        return sorted(map(_imported, whole), key=lambda job: job.id or 0)
+
+    def _is_foreign(self, name: str) -> bool:
+        """Whether the name, which none of the listed jobs has, is in use. `apply` would adopt a job without an owner.
+
+        The name of a job of this crontab that has been cancelled or pruned is free.
+        """
+        if name in self._owned_names:
+            return True
+        self._show(f"choosing the name {name}")
+        try:
+            job = self._client.get_by_name(name, linearizable=True)
+        except (JobNotFound, UnknownName):
+            return False
+        is_own = job.labels.get(SOURCE_LABEL) == self._options.source and job.labels.get(HOST_LABEL) in self._hosts
+        if is_own and _counts(job):
+            raise _Outdated
+        return not is_own and job.state != JobState.CANCELLED
+
+    def _create_new(self, plan: ImportPlan) -> Outcome:
+        new = [one for one in plan.planned if one.job is None]
+        if self._level < levels.APPLY:
+            return Outcome(plan, _by_line(new, [*map(self._ensure_without_apply, new)]))
+        return Outcome(plan, _by_line(new, self._apply([one.spec for one in new], new) if new else []))
+
+    def _sync(self, plan: ImportPlan) -> Outcome:
+        if self._level < levels.APPLY:
+            return self._sync_without_apply(plan)
+        planned, prune = plan.planned, not plan.is_broken
+        # A job that is listed as it is stays unchanged, and is not pruned.
+        kept = [job.spec for job in plan.kept if job.name and job.host == self._options.queue] if prune else []
+        # The preview validates everything before the first change, and shows the differences of the jobs to rename.
+        displaced = {job.name for job in _displaced(plan)}
+        now_named = [replace(one.spec, name=_name_in_preview(one, displaced)) for one in planned]
+        results = previews = self._apply([*now_named, *kept], planned, prune=prune, dry_run=True)
+        if not self._mode.dry_run:
+            gone = self._free_names(plan)
+            # Only an application's own jobs can be pruned, and those of earlier releases have no owner yet.
+            if gone:
+                self._apply(gone, [])
+            for done, one in enumerate(planned):
+                self._show(f"updated {done:,} of {len(planned):,} jobs")
+                if one.is_renamed:
+                    self._update(one)
+            results = self._apply([*(one.spec for one in planned), *kept], planned, prune=prune)
+        shown = [
+            _after_renaming(one, preview) if one.is_renamed or self._mode.dry_run else result
+            for one, preview, result in zip(planned, previews, results, strict=False)
+        ]
+        pruned = {job.id: _result(job.name, EnsureOutcome.PRUNED, job) for job in plan.gone}
+        pruned |= {one.id: one for one in results if one.outcome == EnsureOutcome.PRUNED}
+        return Outcome(plan, _by_line(planned, shown), [*pruned.values()])
+
+    def _free_names(self, plan: ImportPlan) -> list[JobSpec]:
+        """Renames the jobs whose names other jobs are to get. Returns the specs of the jobs to prune."""
+        names = {}
+        for job in (*_displaced(plan), *(job for job in plan.gone if not job.name)):
+            assert job.id is not None
+            names[job.id] = self._client.update(job.id, name=f"{job.host}/former-{job.id}").name
+        return [replace(job.spec, name=names.get(job.id or 0, job.name)) for job in plan.gone]
+
+    def _update(self, one: PlannedJob) -> None:
+        assert one.job is not None
+        assert one.job.id is not None
+        self._client.update(one.job.id, **_changes(one.job.spec, one.spec))
+
+    def _apply(
+        self, specs: Sequence[JobSpec], planned: Sequence[PlannedJob], *, prune: bool = False, dry_run: bool = False
+    ) -> Sequence[Ensured]:
+        """Applies `specs`, of which the first are those of `planned`."""
+        try:
+            return self._client.apply(
+                specs,
+                application=self._options.application,
+                prune=prune,
+                dry_run=dry_run,
+                take_over=bool(self._mode.move_from),
+                progress=lambda done, total: self._show(f"made {done:,} of {total:,} changes"),
+            )
+        except OwnedByOther as error:
+            position = int(found[0]) if (found := re.search("[0-9]+", error.field)) else len(specs)
+            if position < len(planned) and planned[position].job is None:
+                self._owned_names.add(planned[position].spec.name or "")
+                raise _Outdated from error
+            advice = f"change that job in its application, or remove its label {SOURCE_LABEL} there"
+            raise Failure(error.message, reason=error.reason, advice=advice) from error
+
+    def _sync_without_apply(self, plan: ImportPlan) -> Outcome:
+        """Makes the changes one by one, in a cluster whose level has no `apply`."""
+        if not self._mode.dry_run:
+            self._free_names(plan)
+        outcome = Outcome(plan, _by_line(plan.planned, [*map(self._ensure_without_apply, plan.planned)]))
+        for job in plan.gone:
+            assert job.id is not None
+            try:
+                if not self._mode.dry_run:
+                    self._client.cancel(job.id)
+                outcome.pruned.append(_result(job.name, EnsureOutcome.PRUNED, job))
+            except JobRunning as error:
+                outcome.obstacles[job.id] = error.message
+        return outcome
+
+    def _ensure_without_apply(self, one: PlannedJob) -> Ensured:
+        name = one.spec.name or ""
+        if one.job is None:
+            created = None if self._mode.dry_run else _imported(self._client.create_spec(one.spec))
+            return _result(name, EnsureOutcome.CREATED, created)
+        if not _changes(one.job.spec, one.spec):
+            return _result(name, EnsureOutcome.UNCHANGED, one.job)
+        if not self._mode.dry_run:
+            self._update(one)
+        return _result(name, EnsureOutcome.UPDATED, one.job)
+
+
+def _counts(job: Job) -> bool:
+    """Whether the job can be a line's job. The import ignores other jobs, and reuses their names."""
+    has_ended = job.state == JobState.COMPLETED and bool(job.end or job.max_runs)
+    return not job.workflow_id and (job.state in _UNFINISHED_STATES or has_ended)
+
+
+def _imported(job: Job) -> ImportedJob:
+    return ImportedJob(spec_of_job(job), job.id, job.state == JobState.PAUSED, job.state == JobState.COMPLETED)
+
+
+def _displaced(plan: ImportPlan) -> list[ImportedJob]:
+    """Returns the jobs whose names the plan gives to other jobs."""
+    wanted = {one.spec.name for one in plan.planned}
+    leaving = [one.job for one in plan.planned if one.job and one.is_renamed]
+    return [job for job in (*plan.gone, *leaving) if job.name in wanted]
+
+
+def _name_in_preview(one: PlannedJob, displaced: set[str]) -> str | None:
+    if one.job is not None and one.job.name:
+        return one.job.name
+    return f"{one.spec.name} (new)" if one.spec.name in displaced else one.spec.name
+
+
+def _after_renaming(one: PlannedJob, preview: Ensured) -> Ensured:
+    name = one.spec.name or ""
+    if one.job is None or not one.is_renamed:
+        return replace(preview, name=name)
+    differences = (FieldDifference("name", one.job.name, name), *preview.differences)
+    return replace(_result(name, EnsureOutcome.UPDATED, one.job), differences=differences)
+
+
+def _result(name: str, outcome: EnsureOutcome, job: ImportedJob | None) -> Ensured:
+    is_paused = job is not None and job.is_paused and outcome != EnsureOutcome.PRUNED
+    job_id = (job.id or 0) if job else 0
+    return Ensured(kind=ResourceKind.JOB, name=name, outcome=outcome, id=job_id, differences=(), paused=is_paused)
+
+
+def _by_line(planned: Sequence[PlannedJob], results: Sequence[Ensured]) -> dict[int, Ensured]:
+    return {one.line.entry.line: result for one, result in zip(planned, results, strict=True)}
+
+
+def _changes(old: JobSpec, new: JobSpec) -> dict[str, Any]:
+    """Returns the arguments of `update` that turn one spec into the other.
+
+    They name only what differs, because a node of an earlier release refuses the names of newer settings.
+    """
+    names = [one.name for one in fields(JobSpec) if one.name not in ("payload", "content_type")]
+    changes = {name: getattr(new, name) for name in names if getattr(old, name) != getattr(new, name)}
+    if encode_payload(old.payload)[0] != encode_payload(new.payload)[0]:
+        changes["payload"] = new.payload
+    return changes

@@ -1,0 +1,207 @@
+"""Imports by several hosts and files, the takeover of jobs from earlier releases, and files for `apply`."""
+
+import hashlib
+import json
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.client import Calendar, CatchUpPolicy, Job, JobSpec, JobState, OverlapPolicy, RetryPolicy, SyncClient
+from raftsched.model.cron_input import resolve_expression
+from tests.unit.cli.conftest import CommandLine
+from tests.unit.cli.crontab.crontab_support import imported, outcomes, written
+
+pytestmark = pytest.mark.cluster
+
+
+class Site:
+    """One path from which crontabs are imported, in a namespace of its own."""
+
+    def __init__(self, cli: CommandLine, client: SyncClient, directory: Path) -> None:
+        self.cli, self.client, self.directory = cli, client, directory
+
+    def arguments(self, text: str, queue: str = "db1") -> list[str]:
+        file = written(self.directory, text + "\n")
+        return [file, "--user-format", "--tz=UTC", f"--queue={queue}", f"--namespace={self.client.namespace}"]
+
+    def load(self, text: str, *options: str, queue: str = "db1", code: int = 0) -> Any:
+        return imported(self.cli, *self.arguments(text, queue), *options, code=code)
+
+    def jobs(self) -> dict[str, Job]:
+        return {job.name: job for job in self.client.list(linearizable=True) if job.state != JobState.CANCELLED}
+
+    def ids(self) -> dict[str, int]:
+        return {name: job.id for name, job in self.jobs().items()}
+
+    def earlier(self, expression: str, command: str, queue: str = "db1") -> Job:
+        """Creates the job that releases up to 0.5.0 have made of a line."""
+        source = str(self.directory / "tab")
+        digest = hashlib.sha256(json.dumps([expression, "UTC", None, command, "", []]).encode()).hexdigest()[:16]
+        return self.client.create(
+            "shell.run",
+            cron=resolve_expression(expression, f"{source}:{digest}"),
+            time_zone="UTC",
+            payload={"command": command, "stdin": "", "env": {}, "user": None},
+            name=f"crontab:{source}:{digest}",
+            queue=queue,
+            labels={"crontab.source": source},
+            retry=RetryPolicy(max_attempts=1),
+            overlap=OverlapPolicy.SKIP,
+        )
+
+
+@pytest.fixture
+def site(cli: CommandLine, tmp_path: Path) -> Iterator[Site]:
+    with SyncClient([cli.nodes], f"site-{hashlib.sha256(bytes(tmp_path)).hexdigest()[:12]}") as client:
+        yield Site(cli, client, tmp_path)
+
+
+def notes(document: Any) -> str:
+    return "\n".join(note["reason"] for note in document["notes"])
+
+
+def test_hosts_and_files_leave_each_others_jobs_alone(site: Site) -> None:
+    site.client.create("other", name="db1/rotate-2", cron="@daily")
+    site.load("@daily rotate\n@daily dump", "--sync")
+    assert "--move-from db1" in notes(site.load("@daily rotate", "--sync", queue="web1"))
+    site.load("@daily rotate", "--sync", "--source=second")
+    jobs = site.jobs()
+    assert [*jobs] == ["db1/rotate-2", "db1/rotate", "db1/dump", "web1/rotate", "db1/rotate-3"]
+    assert (jobs["db1/rotate-2"].handler, jobs["web1/rotate"].labels["host"]) == ("other", "web1")
+    assert "cancelled ALL 2 jobs" in notes(site.load("@daily sitemap", "--sync"))
+    assert [*site.jobs()] == ["db1/rotate-2", "web1/rotate", "db1/rotate-3", "db1/sitemap"]
+
+
+def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:
+    site.load("@daily a\n@daily b\n@daily gone")
+    before = site.ids()
+    site.client.pause("db1/a")
+    site.load("@daily a", "--sync", queue="db2")
+    site.load("@daily a\n@daily b", "--sync", "--move-from=db1", queue="db2")
+    assert site.ids() == {"db2/a": before["db1/a"], "db2/b": before["db1/b"]}
+    assert [(job.queue, job.state) for job in site.jobs().values()] == [("db2", "PAUSED"), ("db2", "SCHEDULED")]
+    site.load("# nothing", "--sync")
+    assert outcomes(site.load("@daily a\n@daily b", "--sync", queue="db2")) == {1: "unchanged", 2: "unchanged"}
+
+
+def test_an_edit_keeps_the_job_and_shows_its_plan_without_passwords(site: Site) -> None:
+    site.load("PGPASSWORD=hunter1\n0 2 * * * dump\n@daily gone\n@daily stays")
+    site.client.pause("db1/dump")
+    before = site.jobs()
+    text = "PGPASSWORD=hunter2\n0 3 * * * dump\n@daily stays"
+    assert outcomes(site.load(text, code=1)) == {2: "differs", 3: "differs", 0: "left"}
+    assert outcomes(site.load(text, "--plan")) == {2: "would replace", 3: "would replace", 0: "would cancel"}
+    assert site.jobs() == before
+    result = site.cli.run("crontab", "import", *site.arguments(text), "--sync")
+    assert f"~ job db1/dump: updated (id {before['db1/dump'].id}), stays paused" in result.stdout
+    assert "cron.expression: 0 2 * * * -> 0 3 * * *\n    payload.env.PGPASSWORD: *** -> ***" in result.stdout
+    assert "- job db1/gone: pruned" in result.stdout
+    assert "hunter" not in result.output
+
+
+def test_a_typo_leaves_its_job_as_it_is_while_others_are_pruned(site: Site) -> None:
+    site.load("0 2 * * * dump\n@daily gone\n@daily stays")
+    before = site.jobs()
+    file = site.directory / "jobs.yaml"
+    assert "was not written" in notes(site.load("0 25 * * * dump\n@daily stays", "--sync", f"--write={file}", code=1))
+    assert site.jobs() == {name: before[name] for name in ("db1/dump", "db1/stays")}
+    assert not file.exists()
+
+
+def test_comments_rename_jobs_in_place(site: Site) -> None:
+    site.load("# name: one\n@daily a\n@daily b")
+    before = site.ids()
+    site.load("# name: b\n@daily a\n@daily b\n# name: new\n@daily c", "--sync")
+    after = site.ids()
+    assert (after["db1/b"], after["db1/b-2"], len(after)) == (before["db1/one"], before["db1/b"], 3)
+
+
+def test_jobs_of_an_earlier_release_are_taken_over_in_place(site: Site) -> None:
+    lines = [("~ ~ 1 6 *", "random"), ("0 2 1 6 *", "dump a"), ("0 3 1 6 *", "dump b"), ("0 4 1 6 *", "gone")]
+    random, dump_a, dump_b, _ = (site.earlier(*line) for line in lines)
+    site.client.pause(dump_b.id)
+    site.client.update(dump_a.id, priority=3, labels={**dump_a.labels, "team": "db"})
+    before, text = site.jobs(), "\n".join(map(" ".join, lines))
+    assert set(outcomes(site.load(text)).values()) == {"unchanged"}
+    site.load(text, f"--write={site.directory}/jobs.yaml", "--dry-run")
+    assert site.cli.failure("crontab", "import", *site.arguments(text), f"--write={site.directory}/jobs.yaml")[0] == 2
+    site.load(text, "--sync", queue="web1")
+    assert site.jobs().items() > before.items()
+    site.load("# nothing", "--sync", queue="web1")
+
+    text = "A=1\n~ ~ 1 6 * random\n0 5 1 6 * dump a\n0 3 1 6 * dump b -v"
+    assert outcomes(site.load(text, "--sync")) == {2: "replaced", 3: "replaced", 4: "replaced", 0: "cancelled"}
+    assert site.ids() == {"db1/random": random.id, "db1/dump": dump_a.id, "db1/dump-2": dump_b.id}
+    jobs = site.jobs()
+    assert (jobs["db1/random"].next_run_time, jobs["db1/random"].at_most_once) == (random.next_run_time, True)
+    assert (jobs["db1/dump"].priority, jobs["db1/dump"].labels["team"]) == (3, "db")
+    assert jobs["db1/dump-2"].state == JobState.PAUSED
+    assert set(outcomes(site.load(text, "--sync")).values()) == {"unchanged"}
+
+
+def test_an_interrupted_takeover_is_completed_and_doubles_are_pruned(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = site.earlier("0 2 1 6 *", "dump"), site.earlier("0 3 1 6 *", "dump")
+    text, update = "0 2 1 6 * dump\n0 3 1 6 * dump", SyncClient.update
+
+    def update_and_die(*arguments: Any, **changes: Any) -> None:
+        update(*arguments, **changes)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(SyncClient, "update", update_and_die)
+        assert site.cli.run("crontab", "import", *site.arguments(text), "--sync").exit_code != 0
+    assert site.ids() == {"db1/dump": first.id, second.name: second.id}
+    # The command line of an earlier release does not find the renamed job, and registers the line again.
+    site.earlier("0 2 1 6 *", "dump")
+    site.load(text, "--sync")
+    assert site.ids() == {"db1/dump": first.id, "db1/dump-2": second.id}
+
+
+@pytest.mark.parametrize("suffix", ["yaml", "toml", "json"])
+def test_the_written_file_and_the_import_agree(site: Site, suffix: str) -> None:
+    text = (
+        "PGPORT=5432\nN=1e5\nnull=~\n~ 2 * * * true\n# name: a.b\n@daily echo \"é😀\" '\\\\' #\t\x7f\u00a0: {x}%in%put"
+    )
+    file = site.directory / f"jobs.{suffix}"
+
+    def applied() -> set[str]:
+        result = site.cli.run("--json", "apply", str(file), "--prune")
+        assert (result.exit_code, result.stderr) == (0, "")
+        return {one["outcome"] for one in json.loads(result.stdout)["results"]}
+
+    options = ("--jitter=1m", "--at-most-once-grace=90m", *(["--user=ann"] if suffix == "json" else []))
+    site.load(text, *options, "--dry-run", f"--write={file}", queue="x-1")
+    assert applied() == {"CREATED"}
+    assert set(outcomes(site.load(text, *options, "--sync", queue="x-1")).values()) == {"unchanged"}
+
+    site.client.ensure_calendar(Calendar("closed"))
+    retry = {"initial_backoff": timedelta(hours=2), "max_backoff": timedelta(hours=3)}
+    site.client.update("x-1/true", catch_up=CatchUpPolicy.NONE, calendars=["closed"], retry=retry, end=timedelta(999))
+    before, text = site.ids(), f"0 1 * * * true\n{text}"
+    site.load(text, *options, "--sync", f"--write={file}", queue="x-1")
+    assert applied() == {"UNCHANGED"}
+    assert site.ids().items() > before.items()
+    # Without a cluster, the names come from the file that is overwritten.
+    site.load(text, *options, "--dry-run", f"--write={file}", queue="x-1")
+    assert applied() == {"UNCHANGED"}
+
+
+def test_a_file_of_another_origin_is_not_overwritten(site: Site) -> None:
+    (file := site.directory / "shop.toml").write_text('application = "shop"\n')
+    code, error = site.cli.failure("crontab", "import", *site.arguments("@daily a"), f"--write={file}")
+    assert (code, file.read_text()) == (2, 'application = "shop"\n')
+    assert "no import has written it" in error["message"]
+
+
+def test_a_job_that_another_application_has_taken_is_not_taken_back(site: Site) -> None:
+    site.load("@daily a")
+    job = site.jobs()["db1/a"]
+    spec = JobSpec(job.handler, name=job.name, cron=job.cron, payload=job.payload, queue=job.queue, labels=job.labels)
+    site.client.apply([spec], application="shop", take_over=True)
+    for text in ("@daily a", "# nothing"):
+        assert site.cli.failure("crontab", "import", *site.arguments(text), "--sync")[1]["reason"] == "OWNED_BY_OTHER"

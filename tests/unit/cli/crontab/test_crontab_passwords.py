@@ -1,0 +1,60 @@
+"""The import warns of what looks like a password, and never prints it."""
+
+import pytest
+from click.testing import CliRunner
+
+from raftsched.cli.crontab.file import parse_crontab
+from raftsched.cli.main import main
+
+
+def output_of(text: str, *options: str) -> str:
+    arguments = ["crontab", "import", "-", "--dry-run", "--source", "s", "--tz", "UTC", "--user-format", *options]
+    return CliRunner().invoke(main, arguments, input=f"{text}\n@daily x\n").output
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "PGPASSWORD=hunter2",
+        "MYSQL_PWD = $a hunter2 # old",
+        "AWS_SECRET_ACCESS_KEY='/hunter2/Xy+z'",
+        "DATABASE_URL=postgres://ann:p@hunter2@db/shop",
+        "@daily PGPASSWORD='a hunter2' pg_dump +%F",
+        '@daily sh -c "API_KEY=hunter2 sync"',
+        "@daily docker run --env=DB_PASS=hunter2 x",
+        "@daily curl 'https://example.com/run?a=1&token=hunter2'",
+        "@daily curl -su ann:hunter2 https://example.com",
+        "@daily curl -H 'Authorization: Bearer hunter2' https://example.com",
+        "@daily mysqldump -uroot -phunter2 shop",
+        "@daily restic --password hunter2",
+        "@daily redis-cli -a hunter2 save",
+        "@daily sshpass -p hunter2 ssh x",
+    ],
+)
+def test_a_password_gets_a_warning_and_is_masked(text: str) -> None:
+    for output in (output_of(text), output_of(text, "--json")):
+        assert "raftsched worker --shell --env-file FILE" in output
+        assert "hunter2" not in output
+
+
+@pytest.mark.parametrize(
+    "text",
+    ['PGPASSWORD="a hunter2', "export TOKEN=a hunter2", "PASS = hunter2 0 3 * * * a", "0 3 * * PGPASSWORD=hunter2 a"],
+)
+def test_a_refused_line_is_masked_too(text: str) -> None:
+    for output in (output_of(text), output_of(text, "--json")):
+        assert "refused" in output
+        assert "hunter2" not in output
+
+
+def test_what_only_resembles_a_password_gets_no_warning() -> None:
+    text = """\
+PGPASSFILE=.pgpass
+SSH_KEY=/root/.ssh/id_rsa
+KEYBOARD=de
+BYPASS=1
+TOKEN=
+@daily PGPASSWORD=$(cat /etc/pw) pg_dump -p 5432 --no-password shop
+@daily mysql -p"$PW" --password-file x; mkdir -p /a; curl https://example.com:8443/a@b
+"""
+    assert parse_crontab(text.encode(), system=False).passwords == []
