@@ -18,6 +18,7 @@ from typing import Any
 from raftsched.cli.crontab.file import Crontab, Entry, Remark, split_percent
 from raftsched.cli.crontab.matching import Traits
 from raftsched.cli.crontab.programs import program_of
+from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER, ShellPayload, read_payload
 from raftsched.client import (
     CatchUpPolicy,
@@ -38,7 +39,6 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import check_cron, ticks_after
 
 SOURCE_LABEL = "crontab.source"
-HOST_LABEL = "host"
 # Only on a job whose line has a `# name:` comment: that name.
 _NAME_LABEL = "crontab.name"
 # Only on a job whose line has H or ~ in its schedule: that schedule. The job itself has numbers in their place.

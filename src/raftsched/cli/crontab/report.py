@@ -123,7 +123,7 @@ def _masked(remark: Remark) -> Remark:
 
 
 def _line(one: PlannedJob, result: Ensured | None, mode: Mode | None, given: Collection[str]) -> Line:
-    job_id, reason = (result.id or None) if result else (one.job and one.job.id), ""
+    job_id, reason = (result.id or None) if result else one.job.id if one.job else None, ""
     if mode is None:
         word = "would register"
     elif result is None:

@@ -12,8 +12,9 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from raftsched.cli.crontab.file import Crontab, Remark
-from raftsched.cli.crontab.jobs import HOST_LABEL, SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job
+from raftsched.cli.crontab.jobs import SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job
 from raftsched.cli.crontab.plans import ImportPlan, PlannedJob, plan_import
+from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.cli.printing.progress import Show
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
