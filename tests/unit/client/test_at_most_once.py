@@ -6,8 +6,8 @@ import pytest
 
 from raftsched.client import Client, Context, ExecutionState, InvalidField, RetryPolicy, Snooze, Worker
 from tests.unit.client import handlers_for_processes
+from tests.unit.client.real_runs import finished, running
 from tests.unit.client.scripted_cluster import serving
-from tests.unit.client.test_dedup import finished, running
 
 ONE_ATTEMPT = RetryPolicy(max_attempts=1)
 

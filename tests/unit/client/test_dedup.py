@@ -3,8 +3,6 @@
 import asyncio
 import re
 import sqlite3
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -16,7 +14,6 @@ from raftsched.client import (
     Client,
     Context,
     DependencyRule,
-    Execution,
     ExecutionState,
     InvalidField,
     JobSpec,
@@ -32,31 +29,12 @@ from raftsched.client import (
 from raftsched.client.dedup import Dedup, HandlerCalls
 from raftsched.client.threadless import ThreadlessClient
 from tests.unit.client import handlers_for_processes
+from tests.unit.client.real_runs import finished, running
 from tests.unit.client.scripted_cluster import serving
 from tests.waiting import DEADLINE_S, eventually
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
-
-
-@asynccontextmanager
-async def running(node: str, queue: str, **handlers: Callable[..., Any]) -> AsyncIterator[Client]:
-    """Serves these handlers on `queue`, and yields a client."""
-    worker = Worker([node], queues=[queue])
-    for name, function in handlers.items():
-        worker.handler(name)(function)
-    async with Client([node]) as client, serving(worker):
-        yield client
-
-
-async def finished(client: Client, job_id: int, *states: ExecutionState) -> Execution:
-    """Returns the job's execution once it is in one of `states`, by default SUCCEEDED or DEAD_LETTER."""
-    states = states or (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
-
-    async def found() -> list[Execution]:
-        return [execution async for execution in client.executions(job_id) if execution.state in states]
-
-    return await client.get_execution((await eventually(found, f"job {job_id} has an execution in {states}"))[0].id)
 
 
 async def start(client: Client, handler: str, queue: str, payload: Any = None) -> int:

@@ -387,13 +387,13 @@ class Link:
     def found_other_cluster(self, stream: NodeStream) -> None:
         """Handles a node of another cluster, which means a wrong address or a cluster restored from a backup.
 
-        The worker switches to that cluster only if it has no live session and no usable stream, and has been
+        The worker switches to that cluster only if it no longer needs its session, has no usable stream, and has been
         disconnected from its own cluster for `_CLUSTER_GONE_AFTER_S`.
         """
         session = self.session
-        has_live_session = session is not None and not session.lapsed
+        needs_session = session is not None and session.is_needed
         is_gone = time.monotonic() - self._connected_s > _CLUSTER_GONE_AFTER_S
-        if has_live_session or not is_gone or any(other.usable for other in self._streams):
+        if needs_session or not is_gone or any(other.usable for other in self._streams):
             return
         logger.warning("cluster %s is unreachable: switching to the cluster of %s", self._cluster_id, stream.address)
         self._cluster_id = ""

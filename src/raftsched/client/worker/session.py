@@ -145,6 +145,12 @@ class Session:
         return self.renewed_s + self._ttl_s * _AT_RISK_FRACTION
 
     @property
+    def is_needed(self) -> bool:
+        """Whether the session is live, or has a run that starts at most once and is within its grace time."""
+        grace_ms = self._leases.longest_grace_ms()
+        return not self.lapsed or time.monotonic() < self.renewed_s + grace_ms / 1000
+
+    @property
     def all_reported(self) -> bool:
         """The value of `Goodbye.all_reported`; see worker.proto."""
         return not self._has_abandoned and not self._leases.tokens()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import Report
-from raftsched.client.worker.failures import outage_report, timeout_report
+from raftsched.client.worker.failures import LAPSE_REPORT, outage_report, timeout_report
 from raftsched.client.worker.handlers import Mode
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.logs import logger
@@ -122,7 +122,8 @@ class HandlerWatchdog:
             if timeout_ms and now_s >= runner.block.received_s + timeout_ms / 1000:
                 self._fail(runner, context, timeout_report(timeout_ms), StopReason.RUN_TIMEOUT)
             elif grace_ms and now_s >= runner.block.stop_by_s(runner.index):
-                self._fail(runner, context, outage_report(grace_ms), StopReason.LEASE_LOST)
+                report = LAPSE_REPORT if awaits_claim else outage_report(grace_ms)
+                self._fail(runner, context, report, StopReason.LEASE_LOST)
         if started:
             self._listener.report_started(started)
         if stuck:
