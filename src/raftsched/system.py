@@ -451,13 +451,13 @@ def set_nonblocking(pipe: int) -> None:
 
 def try_lock(descriptor: int) -> bool:
     """Locks a file or directory, unless it is locked. The lock lasts until every copy of the descriptor is closed."""
-    if sys.platform == "win32":
-        raise NotImplementedError
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
+    if sys.platform != "win32":
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+        return True
+    raise NotImplementedError
 
 
 def sync_file(descriptor: int) -> None:

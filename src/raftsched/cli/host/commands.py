@@ -177,7 +177,7 @@ def _create_token(
 @click.option(
     "--user",
     type=NON_EMPTY,
-    help="Run the worker as this user; only root runs the jobs of other users.  [default: as installed, else you]",
+    help="Run the worker as this user; only root runs the jobs of other users.  [default: the earlier user, else you]",
 )
 @click.option("--root", type=_PATH, metavar="DIRECTORY", help="Write below this directory, and start nothing.")
 @click.option("--no-start", is_flag=True, help="Only write the files, and print the worker's command.")

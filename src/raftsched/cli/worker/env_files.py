@@ -41,7 +41,7 @@ _SHORT = re.compile(r".{0,3}|[0-9]{4,5}")
 # Passwords inside a value, as in a URL or a connection string.
 _PASSWORDS = (
     re.compile(r"://[^/:@\s]*:([^\s]+)@"),
-    re.compile(r"""(?:password|pwd|secret|token|key)["']?\s?[=:]\s?["']?([^\s;&"']+)""", re.IGNORECASE),
+    re.compile(r"""(?:password|pwd|secret|token|api[_-]?key)["']?\s?[=:]\s?["']?([^\s;&"']+)""", re.IGNORECASE),
 )
 
 

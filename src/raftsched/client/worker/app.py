@@ -602,7 +602,7 @@ class Worker(TaskApp):
         # This is a warning so that it shows at any usual log level. A user who saw no reaction would press Ctrl-C
         # again, which would cancel the running handlers.
         logger.warning(
-            "stopping: %s (%s), for %g s at most%s",
+            "stopping: %s (%s), for %.10g s at most%s",
             "1 handler still runs" if len(running) == 1 else f"{len(running)} handlers still run",
             "; ".join(named),
             self.grace.total_seconds(),
