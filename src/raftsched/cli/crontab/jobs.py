@@ -222,7 +222,7 @@ def spec_of_line(
     labels |= {SOURCE_LABEL: options.source, HOST_LABEL: options.queue}
     if traits.given_name:
         labels[_NAME_LABEL] = traits.given_name
-    cron = resolve_expression(line.entry.expression, name)
+    cron = _resolved(line, name, options)
     if is_hashed(line.entry.expression):
         labels[_SCHEDULE_LABEL] = traits.schedule
         cron = job.cron if job.cron and was and was.schedule == traits.schedule else cron
@@ -248,6 +248,18 @@ def spec_of_line(
         at_most_once=options.at_most_once,
         at_most_once_grace=options.at_most_once_grace,
     )
+
+
+def _resolved(line: ValidLine, name: str, options: ImportOptions) -> str:
+    """Returns the line's expression with numbers for H and ~. The name is their seed, so that hosts differ."""
+    expression = resolve_expression(line.entry.expression, name)
+    try:
+        if is_hashed(line.entry.expression):
+            check_cron(expression, line.traits.time_zone)
+    except RaftschedError:
+        # The name has picked a day that never comes, such as February 30. `check_lines` has accepted this other seed.
+        return resolve_expression(line.entry.expression, options.source)
+    return expression
 
 
 def _payload(entry: Entry, user: str | None) -> dict[str, Any]:
