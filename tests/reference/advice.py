@@ -43,6 +43,7 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
     "BACKOFF": lambda one: one.state == "WAITING" and one.failures > 0 and not one.is_released,
     "SNOOZED": lambda one: one.state == "WAITING" and one.is_released,
+    "OVERLAP": lambda one: one.is_deferred,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",
     "LIMIT_FULL": lambda one: one.state == "WAITING" and bool(one.spec.tenant),
     "CONCURRENCY_KEY_TAKEN": lambda one: one.state == "WAITING" and bool(one.spec.concurrency_key),

@@ -178,6 +178,9 @@ class Execution:
     is_backfilled: bool = False
     # A trigger has started it, or the dead letter that it replays.
     is_triggered: bool = False
+    is_replay: bool = False
+    # It is WAITING, and its job's overlap policy has no place for it yet.
+    is_deferred: bool = False
     has_missed_deadline: bool = False
     # The id is learned from the cluster.
     id: int = 0

@@ -384,7 +384,8 @@ def change_executions(world: World, step: Step) -> None:
         is_possible &= verb != "replay" or world.model.has_places_for(chosen)
         step.is_audited = is_possible and not chosen[0].is_cancel_requested
         if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids, **settings), is_possible, 0):
-            for one in chosen:
+            is_one_job = len({one.job for one in chosen}) == 1 and chosen[0].job.limits_overlap
+            for one in sorted(chosen, key=lambda one: (one.time_ms, one.id)) if is_one_job else chosen:
                 change(one)
     step.targets, step.ends = [one.job for one in chosen], False
 

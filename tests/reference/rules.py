@@ -34,6 +34,7 @@ RULES = {
     15: "A wait for a result ends exactly when polling would.",
     16: "A journal has each call once. A handled failure is final, and progress resets the attempts.",
     17: "An open breaker admits only probes, which cost no attempts. After an outage, all waiting work runs.",
+    18: "Replays and other runs of a job wait exactly while its overlap policy has no place for them.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -320,6 +321,13 @@ def names_reach_history(world: World, step: Step) -> Iterator[str]:
                 yield f"the trail of the name {key[1]} lacks records of job {ids[-2]}"
 
 
+def overlap_defers_executions(world: World, _step: Step) -> Iterator[str]:
+    for one in world.model.executions():
+        is_new = one.state == "WAITING" and not (one.attempts or one.job.spec.key)
+        if is_new and (world.seen.executions[one.id].state == "SNOOZED") != one.is_deferred:
+            yield f"execution {one.id} of {one.job} is {'ready too early' if one.is_deferred else 'still deferred'}"
+
+
 def backlog_counts(world: World, _step: Step) -> Iterator[str]:
     ready = sum(one.state == "PENDING" for one in world.seen.executions.values())
     if due := len(world.model.due()):
@@ -346,4 +354,5 @@ THEN: dict[Check, int] = {
     key_calls.keys_are_shown: 14,
     result_waits.waits_end_as_polls_do: 15,
     tree_calls.journals_are_shown: 16,
+    overlap_defers_executions: 18,
 }

@@ -135,8 +135,9 @@ def _make(world: World, step: Step) -> Operation:
 
 def _recovery(world: World, steps: list[Step]) -> Iterator[tuple[int, str]]:
     """Adds steps without failures, until each execution that waits now has run or ended."""
-    # The job ahead in a job key may wait for a signal that never comes.
-    left = {one: one.attempts for one in world.model.executions() if not world.model.is_behind(one.job)}
+    # The job ahead in a job key, or the run ahead under an overlap policy, may wait for a signal that never comes.
+    model = world.model
+    left = {one: one.attempts for one in model.executions() if not (one.is_deferred or model.is_behind(one.job))}
     for number in range(_MOST_RECOVERY_STEPS):
         left = {one: attempts for one, attempts in left.items() if (one.state, one.attempts) == ("WAITING", attempts)}
         if not left:

@@ -37,7 +37,8 @@ const (
 	ExecutionState_EXECUTION_STATE_DEAD_LETTER ExecutionState = 6
 	ExecutionState_EXECUTION_STATE_CANCELLED   ExecutionState = 7
 	// The handler has snoozed the execution until retry_time, without using an attempt.
-	// With attempt 0, its job key defers it instead: until retry_time, or if that is unset, until the job ahead ends.
+	// With attempt 0, its job key or overlap policy defers it instead: until retry_time, or if that is unset, until the
+	// work ahead ends.
 	ExecutionState_EXECUTION_STATE_SNOOZED ExecutionState = 8
 )
 

@@ -489,7 +489,7 @@ const (
 	// The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is recorded
 	// as skipped.
 	OverlapPolicy_OVERLAP_POLICY_QUEUE OverlapPolicy = 3
-	// The unfinished executions are cancelled, and the occurrence runs.
+	// The unfinished executions are cancelled, and the occurrence runs. Since 0.6.0, it waits for replays instead.
 	OverlapPolicy_OVERLAP_POLICY_REPLACE OverlapPolicy = 4
 )
 

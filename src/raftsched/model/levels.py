@@ -176,6 +176,7 @@ SIGNALS_PER_RUN = 6  # A signal belongs to one run of its job, and a strict hand
 HEALTHY_RUNS = 6  # A lost lease does not count against an execution that has made progress or run for long.
 PROVEN_TIMEOUTS = 6  # Run timeouts and `max_elapsed` apply only to attempts that are known to have begun.
 STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all limits and keys until it stops.
+DEFERRED_OVERLAP = 6  # Under an overlap policy, replays run in turn, and every start waits for stopping handlers.
 
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
 

@@ -51,7 +51,7 @@ class Event(IntEnum):
     REVOKE = auto()
     # The last child has ended after the parent's handler returned. SUCCEED or FAIL follows at once.
     CHILDREN_ENDED = auto()
-    # Before the first lease: another job with the same job key must end first, or a create has postponed the job.
+    # Before the first lease: a job key or an overlap policy lets other work end first, or a create has postponed it.
     DEFER = auto()
 
 

@@ -108,6 +108,11 @@ class ApplyContext:
         # Keys of jobs whose unfinished executions are listed in the store although their overlap policy does not
         # normally need that, for example after a replay; see rules/executions/unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
+        # Packed ids of the jobs whose starts may have to wait, because they have deferred executions or stopping
+        # handlers; see rules/occurrences/deferral.py. `to_admit` has those of which the current entry may have freed a
+        # place, and is empty between entries.
+        self.deferring = self._load_jobs(meta_keys.META_DEFERRING)
+        self.to_admit: set[bytes] = set()
         # Packed ids of successors: jobs that replaced another job of the same name, and whose overlap policy also
         # counts the runs of that predecessor.
         self.successors = self._load_jobs(meta_keys.META_SUCCESSOR)

@@ -61,6 +61,7 @@ from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.metrics import queue_history, stored_counts
+from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.store import keys, rows
@@ -202,6 +203,8 @@ class Machine:
             self._run(family_work.advance, "the table of families")
         if not context.graph.is_empty:
             self._run(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
+        if context.to_admit:
+            self._run(deferral.advance, "the deferred executions")
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:

@@ -16,7 +16,7 @@ COMMENTS = {
     'raftsched.v1.ExecutionService.DiscardDeadLetters': 'Discards dead letters. They are no longer listed, cannot be replayed, and expire like other finished executions. A dead letter that was replayed stays replayed. Safe to repeat.',
     'raftsched.v1.ExecutionState': 'The state of an execution.',
     'raftsched.v1.ExecutionState.EXECUTION_STATE_FAILED': 'The last attempt failed and the next one waits for its backoff.',
-    'raftsched.v1.ExecutionState.EXECUTION_STATE_SNOOZED': 'The handler has snoozed the execution until retry_time, without using an attempt. With attempt 0, its job key defers it instead: until retry_time, or if that is unset, until the job ahead ends.',
+    'raftsched.v1.ExecutionState.EXECUTION_STATE_SNOOZED': 'The handler has snoozed the execution until retry_time, without using an attempt. With attempt 0, its job key or overlap policy defers it instead: until retry_time, or if that is unset, until the work ahead ends.',
     'raftsched.v1.Execution.attempt': 'The number of attempts that have begun; 0 before the first lease.',
     'raftsched.v1.Execution.lost_leases': 'The number of leases that ended without a report from their worker.',
     'raftsched.v1.Execution.token': 'Fencing token of the newest lease.',

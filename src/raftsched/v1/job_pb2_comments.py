@@ -128,7 +128,7 @@ COMMENTS = {
     'raftsched.v1.OverlapPolicy.OVERLAP_POLICY_SKIP': 'An occurrence that comes due while the previous one is not finished is recorded as skipped.',
     'raftsched.v1.OverlapPolicy.OVERLAP_POLICY_ALLOW': 'The occurrence runs. If overlap_limit executions are unfinished, it is recorded as skipped.',
     'raftsched.v1.OverlapPolicy.OVERLAP_POLICY_QUEUE': 'The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is recorded as skipped.',
-    'raftsched.v1.OverlapPolicy.OVERLAP_POLICY_REPLACE': 'The unfinished executions are cancelled, and the occurrence runs.',
+    'raftsched.v1.OverlapPolicy.OVERLAP_POLICY_REPLACE': 'The unfinished executions are cancelled, and the occurrence runs. Since 0.6.0, it waits for replays instead.',
     'raftsched.v1.CatchUpPolicy': 'The policy for missed occurrences. An occurrence is missed when it fires more than a second after it was due, because the job was paused or the cluster was down or overloaded.',
     'raftsched.v1.CatchUpPolicy.CATCH_UP_POLICY_UNSPECIFIED': 'Means LATEST.',
     'raftsched.v1.CatchUpPolicy.CATCH_UP_POLICY_LATEST': 'The latest missed occurrence runs. The others are recorded as one skipped range.',

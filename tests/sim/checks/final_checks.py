@@ -159,7 +159,7 @@ class StateView(Node):
             if keys.pack_id(number) in context.tracked
             or context.catalog.profile(keys.pack_small_id(row.profile)).tracks_unfinished
         }
-        noted = {keys.unpack_pair(key) for key, _ in self.table("unfinished")}
+        noted = {keys.unpack_pair(key[: keys.ID_BYTES] + key[-keys.ID_BYTES :]) for key, _ in self.table("unfinished")}
         found = {
             (row.job, number) for number, row in self.executions().items() if row.status not in OVER and row.job in kept
         }

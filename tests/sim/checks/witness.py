@@ -40,6 +40,7 @@ from tests.sim.checks.lasting_failures import FailureWatch
 from tests.sim.checks.lease_watch import LeaseWatch
 from tests.sim.checks.limit_watch import LimitWatch
 from tests.sim.checks.message_watch import check_refusal
+from tests.sim.checks.overlap_watch import OverlapWatch
 from tests.sim.checks.worker_group_watch import WorkerGroupWatch
 from tests.sim.world.cpu import Cpu
 from tests.sim.world.disk import Disk
@@ -126,6 +127,7 @@ class Witness:
         self.failures = FailureWatch()
         self.leases = LeaseWatch()
         self.limits = LimitWatch()
+        self.overlaps = OverlapWatch()
         self.worker_groups = WorkerGroupWatch()
         self.feed = FeedWatch()
         self.due_times = DueTimes()
@@ -345,6 +347,7 @@ class Witness:
             execution = keys.unpack_id(number)
             self.feed.execution_written(machine._context.level, execution, old, value)
             self.limits.changed(machine._context, execution, old, value)
+            self.overlaps.changed(machine._context, execution, value)
             if old is None:
                 row = rows.ExecutionRow.unpack(value)
                 if status != ExecutionState.PENDING:

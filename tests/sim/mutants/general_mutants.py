@@ -251,7 +251,7 @@ GENERAL_MUTANTS = (
         "overlaps anyway",
         "the check for unfinished executions removed",
         _overlaps,
-        "are in progress at once",
+        ("are in progress at once", "runs beside itself"),
         ("workers",),
         client_pause_s=(0.1, 0.3),
         fault_s=20.0,

@@ -8,6 +8,7 @@ from raftsched.api.explain.ejections import ejections_of_execution
 from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_deferred
 from raftsched.api.explain.journals import explain_journal
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
+from raftsched.api.explain.overlaps import explain_overlap
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
 from raftsched.internal.v1 import command_pb2
@@ -19,6 +20,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store.environment import level_of
+from raftsched.store.executions.families import NEVER_MS
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -38,10 +40,12 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = why_ready_waits(ctx, row, f"{subject} waits")
         case ExecutionState.LEASED | ExecutionState.RUNNING:
             found = [_running(ctx, record, subject)]
-        case ExecutionState.SNOOZED if not row.token:
+        case ExecutionState.SNOOZED if settings.has_key and not row.token:
             found = explain_deferred(ctx, row, subject)
         case ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
             found = [explain_wait(ctx, record, record.waiting, subject)]
+        case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms == NEVER_MS:
+            found = explain_overlap(ctx, record, subject)
         case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= ctx.now_ms:
             blocked = obstacles(ctx, ctx.profile(row.profile), "its next attempt waits", row.payload_bytes)
             found = [_awaiting_retry(ctx, record, settings, subject), *blocked]

@@ -46,7 +46,8 @@ class OverlapPolicy(StrEnum):
     * ALLOW: The occurrence runs. If overlap_limit executions are unfinished, it is recorded as skipped.
     * QUEUE: The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is
       recorded as skipped.
-    * REPLACE: The unfinished executions are cancelled, and the occurrence runs.
+    * REPLACE: The unfinished executions are cancelled, and the occurrence runs. Since 0.6.0, it waits for replays
+      instead.
     """
 
     __module__ = "raftsched.client.policies"

@@ -34,7 +34,7 @@ class ExecutionState(StrEnum):
 
     * FAILED: The last attempt failed and the next one waits for its backoff.
     * SNOOZED: The handler has snoozed the execution until retry_time, without using an attempt. With attempt 0, its job
-      key defers it instead: until retry_time, or if that is unset, until the job ahead ends.
+      key or overlap policy defers it instead: until retry_time, or if that is unset, until the work ahead ends.
     """
 
     __module__ = "raftsched.client.values"

@@ -20,7 +20,7 @@ from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.job_keys import holders, places
 from raftsched.state.rules.metrics import stored_counts
-from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.occurrences import deferral, overlap
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families, superseded, trees
@@ -35,6 +35,8 @@ _COPIED_MAX_BYTES = 32 << 20
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
     """Starts a new execution for each dead letter. One that was replayed before yields the id of that replay.
 
+    The execution is deferred while the job's overlap policy has no place for it (rules/occurrences/deferral.py).
+
     Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition.
     """
     asked = _requested_keys(command.executions)
@@ -47,7 +49,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     _check_copies(context, found.values())
     outdated = _outdated_replays(context, asked, found)
     replays: dict[bytes, int] = {}
-    for execution_key in dict.fromkeys(asked):
+    for execution_key in _in_running_order(context, asked, found, job_rows):
         old = rows.ExecutionRow.unpack(found[execution_key])
         if old.replayed_as:
             replays[execution_key] = old.replayed_as
@@ -57,6 +59,9 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             context, keys.unpack_id(execution_key), found[execution_key], replays[execution_key], afresh=command.afresh
         )
         holders.on_replayed(context, old.job)
+        # This comes after the families are updated, so that a replay does not wait for orphans that it takes over.
+        packed_job = keys.pack_id(old.job)
+        deferral.admit(context, packed_job, job_rows[packed_job], keys.pack_id(replays[execution_key]))
         if command.keep_progress and context.level >= levels.REPLAYS_KEEP_PROGRESS:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
@@ -190,6 +195,23 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
             outdated.append(waiting)
         taken[digest] = packed_job
     return outdated
+
+
+def _in_running_order(
+    context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes], job_rows: dict[bytes, bytes]
+) -> list[bytes]:
+    """Returns the distinct dead letters as asked, but those of a job that limits overlap by their scheduled times."""
+    distinct = list(dict.fromkeys(asked))
+    if context.level < levels.DEFERRED_OVERLAP:
+        return distinct
+    newest_first: dict[bytes, list[bytes]] = {
+        packed_job: []
+        for packed_job, job_row in job_rows.items()
+        if context.catalog.profile(job_row[rows.JOB_PROFILE]).places(job_row)
+    }
+    for key in sorted(distinct, key=lambda key: (found[key][rows.EXECUTION_SCHEDULED_FOR], key), reverse=True):
+        newest_first.get(found[key][rows.EXECUTION_JOB], []).append(key)
+    return [own.pop() if (own := newest_first.get(found[key][rows.EXECUTION_JOB])) else key for key in distinct]
 
 
 def _start_replay(

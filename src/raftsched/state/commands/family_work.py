@@ -18,6 +18,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, orphans, spawning, waiting
 from raftsched.state.rules.creation.checks import check_profiles
 from raftsched.state.rules.job_keys import holders
+from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
@@ -127,6 +128,9 @@ def _cancel_job(context: ApplyContext, walk: Walk, position: Position, _budget: 
 
 
 def _replay(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
+    if deferral.is_deferred(context, keys.pack_id(families.get(context.writer, walk.subject).execution)):
+        # The children wait with their parent. The end of its deferral begins the walk again.
+        return None
     following = _visit_children(context, walk, position, budget, _replay_children)
     if following is None:
         families.put(context.writer, families.get(context.writer, walk.subject)._replace(replaying=False))

@@ -79,6 +79,8 @@ def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
 def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> str:
     """Returns what a FAILED or SNOOZED execution waits for; empty if that is only its retry."""
     if places.is_deferred(execution_row):
+        if not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).has_key:
+            return "earlier runs, because of its job's overlap policy"
         return "its scheduled time, or for another job with its job key"
     _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     is_snoozed = execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED

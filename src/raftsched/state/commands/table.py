@@ -63,7 +63,7 @@ from raftsched.state.rules.children import cancelling, counting, journal, signal
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
-from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.occurrences import deferral, overlap
 from raftsched.state.rules.replacement import retirement
 
 Apply = Callable[[ApplyContext, Any], Result]
@@ -158,6 +158,7 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     holders.on_executions_ended,
     outdating.on_executions_ended,
     places.on_executions_ended,
+    deferral.on_executions_ended,
     overlap.on_executions_ended,
     event_counters.on_executions_ended,
     retirement.on_executions_ended,

@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import AT_MOST_ONCE_GRACE_DEFAULT_MS, OVERLAP_QUEUE_DEFAULT
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
 from raftsched.store.jobs import profile_rows
 from raftsched.store.queues import lane_keys
@@ -90,6 +90,15 @@ class Profile:
     @property
     def has_concurrency_key(self) -> bool:
         return self.concurrency_limit != 0
+
+    def places(self, job_row: bytes) -> int:
+        """Returns how many runs of a job with this profile may be in progress at once; 0 for any number.
+
+        A one-off has no overlap policy, unless it has upstreams.
+        """
+        if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and not self.depends:
+            return 0
+        return 1 if self.skips_overlap or self.overlap in _TRACKING else self.overlap_limit
 
     def jitter_of(self, job: int) -> int:
         """Returns the job's fixed jitter offset from its ticks, in milliseconds.

@@ -1,4 +1,4 @@
-"""Explains why a due job or execution does not run, if it lacks workers, is suspended, or is behind its job key."""
+"""Explains why a due job or execution does not run, if it lacks workers, is suspended, or is deferred."""
 
 from collections.abc import Callable, Sequence
 
@@ -12,7 +12,7 @@ from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.store.executions.families import Counts, Wait
+from raftsched.store.executions.families import NEVER_MS, Counts, Wait
 from raftsched.store.jobs import key_holders
 
 # A function that returns the distinct sets of handlers that workers offer for a queue.
@@ -26,6 +26,9 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
     row = record.row
     if record.profile.has_key and row.status == ExecutionState.SNOOZED and not row.token:
         return describe_job_ahead(key_holders.job_ahead(view, row.job))
+    if row.changed_ms == NEVER_MS:
+        ahead = "the timed-out handler of its last attempt to stop" if row.token else "earlier runs to end"
+        return f"waits for {ahead}, because of its job's overlap policy"
     if row.status != ExecutionState.PENDING:
         return ""
     reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)), row.payload_bytes)

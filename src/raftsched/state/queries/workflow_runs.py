@@ -86,7 +86,12 @@ class Cell:
 
     @classmethod
     def of(cls, execution: ExecutionRecord) -> "Cell":
-        """A step that waits for children or a signal is still running, although its execution is SNOOZED."""
+        """A step that waits for children or a signal is still running, although its execution is SNOOZED.
+
+        A step that its overlap policy defers is SNOOZED too, and counts as pending.
+        """
+        if execution.row.status == ExecutionState.SNOOZED and not execution.row.token:
+            return cls(states.RUN_STATE_PENDING, execution)
         return cls(states.RUN_STATE_RUNNING if execution.waiting else _OF_EXECUTION[execution.row.status], execution)
 
 

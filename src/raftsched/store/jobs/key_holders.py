@@ -7,6 +7,8 @@ unfinished children. From level 5 on; state/rules/job_keys/holders.py has the ru
     FAMILY, family u64 -> Root
     BY_SESSION, session u64, attempt -> empty
     BY_KEY, Root, the key of the holder's own row -> empty
+    BY_JOB, job u64, attempt -> empty       the handler counts against this job's overlap policy; from level 6 on
+    JOBS, attempt, job u64 -> empty         the same in reverse
 
 An attempt is (execution u64, token u64), since several attempts of one execution may have timed out. A handler from
 level 5 has no token there, and no profile at the end of its value.
@@ -22,7 +24,7 @@ from raftsched.store.executions import families
 from raftsched.store.jobs import key_rows
 from raftsched.store.writer import Writer
 
-HANDLER, FAMILY, BY_SESSION, BY_KEY = b"H", b"F", b"S", b"K"
+HANDLER, FAMILY, BY_SESSION, BY_KEY, BY_JOB, JOBS = b"H", b"F", b"S", b"K", b"J", b"O"
 _HANDLER = struct.Struct(">QQQQQI")
 _PROFILE = struct.Struct(">I")
 _ROOT_BYTES = key_rows.DIGEST_BYTES + keys.ID_BYTES
@@ -50,10 +52,14 @@ class StoppingHandler(NamedTuple):
         root = tail[:_ROOT_BYTES] if len(tail) >= _ROOT_BYTES else b""
         return cls._make((*_HANDLER.unpack_from(value), root, int.from_bytes(tail[len(root) :])))
 
+    @property
+    def attempt(self) -> bytes:
+        return keys.pack_id(self.execution) + keys.pack_id(self.token)
+
     def rows(self) -> dict[bytes, bytes]:
         attempt, value = keys.pack_id(self.execution), _HANDLER.pack(*self[:-2]) + self.root
         if self.profile:
-            attempt, value = attempt + keys.pack_id(self.token), value + _PROFILE.pack(self.profile)
+            attempt, value = self.attempt, value + _PROFILE.pack(self.profile)
         own = HANDLER + attempt
         found = {own: value, BY_SESSION + keys.pack_id(self.session) + attempt: b""}
         return found | ({BY_KEY + self.root + own: b""} if self.root else {})
@@ -62,6 +68,10 @@ class StoppingHandler(NamedTuple):
 def family_rows(family: int, root: Root) -> dict[bytes, bytes]:
     own = FAMILY + keys.pack_id(family)
     return {own: root, BY_KEY + root + own: b""}
+
+
+def job_rows(packed_job: bytes, attempt: bytes) -> dict[bytes, bytes]:
+    return {BY_JOB + packed_job + attempt: b"", JOBS + attempt + packed_job: b""}
 
 
 def put(writer: Writer, rows: dict[bytes, bytes]) -> None:
@@ -79,6 +89,21 @@ def handlers(reads: Reads, session: int = 0) -> Iterator[StoppingHandler]:
     attempts = _rows_under(reads, BY_SESSION + keys.pack_id(session) if session else HANDLER)
     values = (reads.get(reads.tables.key_holders, HANDLER + attempt) for attempt, _ in attempts)
     return map(StoppingHandler.unpack, filter(None, values))
+
+
+def attempts_of_job(reads: Reads, packed_job: bytes) -> Iterator[bytes]:
+    """Returns the attempts whose stopping handlers count against the job's overlap policy."""
+    return (attempt for attempt, _ in _rows_under(reads, BY_JOB + packed_job))
+
+
+def handlers_of_job(reads: Reads, packed_job: bytes) -> Iterator[bytes]:
+    """Like `attempts_of_job`, but returns the keys of their executions."""
+    return (attempt[: keys.ID_BYTES] for attempt in attempts_of_job(reads, packed_job))
+
+
+def jobs_of(reads: Reads, attempt: bytes) -> list[bytes]:
+    """Returns the jobs against whose overlap policies the attempt's stopping handler counts."""
+    return [packed_job for packed_job, _ in _rows_under(reads, JOBS + attempt)]
 
 
 def held_by(reads: Reads, family: int) -> Root:

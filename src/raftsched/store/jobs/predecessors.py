@@ -71,6 +71,11 @@ def predecessors_of(reader: View | Writer, packed_job: bytes) -> list[bytes]:
     return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_SUCCESSOR + packed_job) or b"")
 
 
+def with_linked(reader: View | Writer, packed_job: bytes) -> list[bytes]:
+    """Returns the keys of the job's linked predecessors, of the job, and of its linked successors."""
+    return [*predecessors_of(reader, packed_job), packed_job, *successors_of(reader, packed_job)]
+
+
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
     """Returns the ids of the retiring workflows that had this workflow's name before it."""
     if (named := get_declaration(reader, declared_keys.workflow_name(workflow))) is None:

@@ -37,6 +37,9 @@ META_REFUSED = b"refused"
 # Prefix, then a job's id: its unfinished executions are listed in the table `unfinished`, although its overlap policy
 # does not normally need that list. A replay can cause this.
 META_TRACKED = b"tracked"
+# Prefix, then a job's id: it has deferred executions, or stopping handlers that count against its overlap policy. From
+# level 6 on; see state/rules/occurrences/deferral.py.
+META_DEFERRING = b"deferring"
 # Prefix, then a job's id: the ids of its predecessors, the replaced jobs whose runs count for its overlap policy.
 META_SUCCESSOR = b"heir"  # released name
 # Prefix, then a schedule's id and a job's id: the job is paused or catching up. It still needs past ticks, so they must

@@ -215,3 +215,28 @@ async def test_why_names_the_paused_successor_that_a_backfill_waits_for(api: Api
     assert (found.reason, found.command) == ("JOB_PAUSED", "raftsched job resume 3")
     await sdk.resume(3)
     assert step_backfills(api).jobs == (1,)
+
+
+async def test_a_successor_waits_for_the_stopping_handler_of_a_cancelled_predecessor(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, flow("b", OverlapPolicy.REPLACE))
+    running = lease(api, 60)
+    await outcomes(sdk, flow("c", OverlapPolicy.REPLACE))
+    for _ in range(2):
+        assert not lease(api, 60).executions
+        await api.core.apply_nothing()
+    assert (await sdk.get(running.jobs[0])).state == "CANCELLED"
+    api.core.succeed(running)
+    assert run_all(api) == [("a", 180)]
+
+
+async def test_the_replay_of_a_predecessor_waits_for_the_run_of_its_successor(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, flow("b", OverlapPolicy.SKIP))
+    api.core.fail(dead := lease(api, 60))
+    # The predecessor keeps retiring, because its last step finds no worker.
+    run_all(api, 60)
+    await outcomes(sdk, flow("c", OverlapPolicy.SKIP))
+    running = lease(api, 60)
+    await sdk.replay(dead.executions)
+    assert not lease(api).executions
+    api.core.succeed(running)
+    assert run_all(api) == [("a", 60)]

@@ -12,7 +12,7 @@ from raftsched.state.results import Fired, Replayed, Triggered
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths
-from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, PENDING, START_MS, Node, minutely
+from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, PENDING, SNOOZED, START_MS, Node, minutely
 
 pytestmark = on_both_paths
 
@@ -137,7 +137,7 @@ def test_a_trigger_replaces_the_running_execution_under_the_replace_policy(node:
     node.fire()
     node.lease(session)
     node.do(trigger(job))
-    assert [row.status for row in node.executions_of(job)] == [PENDING, CANCELLED]
+    assert [row.status for row in node.executions_of(job)] == [SNOOZED, CANCELLED]
     node.check()
 
 

@@ -38,6 +38,7 @@ from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import EXECUTION_CAUSE_REPLAY
 from tests.unit.levels import raise_level
+from tests.unit.state.support.deferred import check_deferred
 from tests.unit.state.support.due_entries import due_entries
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.queue_stats import check_queue_stats
@@ -380,7 +381,7 @@ class Node:
         check_index(self.machine.view())
         check_queue_stats(self.machine)
         self._check_due(jobs, executions)
-        self._check_job_keys(jobs, executions)
+        self._check_job_keys(jobs, executions, deferred=check_deferred(self.machine, table, executions))
         self._check_ready(executions)
         self._check_leases(executions)
         self._check_limits(executions)
@@ -444,7 +445,9 @@ class Node:
             (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
         }
 
-    def _check_job_keys(self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow]) -> None:
+    def _check_job_keys(
+        self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow], *, deferred: set[int]
+    ) -> None:
         view, listed, behind, held = self.machine.view(), [], set(), set()
         for digest, value in self.table("job_keys"):
             listed += (own := id_columns.unpack_ids(value))
@@ -456,7 +459,7 @@ class Node:
             if key_holders.job_ahead(view, own[0]):
                 held.add(jobs[own[0]].last_execution)
         behind |= {number for number in held if number and not executions[number].token}
-        assert behind - {0} == {
+        assert behind - {0} | deferred == {
             number for number, row in executions.items() if row.changed_ms == NEVER_MS and not row.token
         }
         unfinished = [row.job for row in executions.values() if row.status not in TERMINAL and row.job in jobs]

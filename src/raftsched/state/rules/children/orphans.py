@@ -15,6 +15,7 @@ from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children.journal import warn
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import overlap
@@ -46,7 +47,7 @@ def on_parent_ended(context: ApplyContext, family: Family) -> None:
         top = families.get(writer, siblings.family)
     packed_job = keys.pack_id((root or top).job)
     job_row = job_table.get(writer, packed_job)
-    if job_row is None or not overlap.is_limited(context.catalog.profile(job_row[rows.JOB_PROFILE])):
+    if job_row is None or not unfinished.is_limited(context.catalog.profile(job_row[rows.JOB_PROFILE])):
         return
     if root is None:
         if (journal := journals.of_execution(writer, top.execution)) is None:

@@ -196,6 +196,7 @@ def _targets(context: ApplyContext, ticks_ms: Mapping[bytes, int], by_tick: bool
             or (blocking and job_row[rows.JOB_LAST_EXECUTION] in blocking)
             or packed_job in tracked
             or packed_job in successors
+            or packed_job in context.deferring
             or not (wait := cursor.get(packed_job))
         ):
             continue

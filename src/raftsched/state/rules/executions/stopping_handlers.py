@@ -1,7 +1,7 @@
 """Lets a handler keep its places after a cancel or a run timeout has ended its lease. job_keys/holders.py frees them.
 
-From level 6 on, a *stopping handler* counts against all limits, keys and shares of its lease. At level 5, only a
-cancelled handler counts, and only against its keys.
+From level 6 on, a *stopping handler* counts against all limits, keys and shares of its lease, and against its job's
+overlap policy (occurrences/deferral.py). At level 5, only a cancelled handler counts, and only against its keys.
 """
 
 from collections.abc import Iterable
@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions import lease_blocks, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import key_holders
+from raftsched.store.jobs import job_table, key_holders, predecessors
 from raftsched.store.jobs.key_holders import StoppingHandler
 
 
@@ -20,8 +20,34 @@ def end_leases(context: ApplyContext, leased: ExecutionBatch) -> dict[int, bool]
     """Turns leased executions into stopping handlers, from level 6 on. Returns the value of `LeaseEnded.awaited`."""
     context.accounts.keep_running(leased)
     awaited = add(context, leased.items())
+    _count_against_policies(context, leased)
     lease_blocks.end_unsettled(context, leased)
     return awaited
+
+
+def _count_against_policies(context: ApplyContext, leased: ExecutionBatch) -> None:
+    """Lists the handlers under their jobs, if the policy of the job or of a successor may have to wait for them."""
+    limited = {
+        packed_job
+        for packed_job, job_row in job_table.get_many(context.writer, sorted(set(leased.packed_jobs())))
+        if context.catalog.profile(job_row[rows.JOB_PROFILE]).places(job_row)
+        or (context.successors and predecessors.successors_of(context.writer, packed_job))
+    }
+    for execution_key, execution_row in leased.items() if limited else ():
+        if (packed_job := execution_row[rows.EXECUTION_JOB]) in limited:
+            _list(context, packed_job, execution_key + execution_row[rows.EXECUTION_TOKEN])
+
+
+def pass_on(context: ApplyContext, predecessor: bytes, successor: bytes) -> None:
+    """Lets the predecessor's stopping handlers count for the successor after the link between the two has ended."""
+    if predecessor in context.deferring:
+        for attempt in list(key_holders.attempts_of_job(context.writer, predecessor)):
+            _list(context, successor, attempt)
+
+
+def _list(context: ApplyContext, packed_job: bytes, attempt: bytes) -> None:
+    key_holders.put(context.writer, key_holders.job_rows(packed_job, attempt))
+    unfinished.set_deferring(context, packed_job)
 
 
 def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[int, bool]:

@@ -4,15 +4,19 @@ A job is *tracked* in that table if its overlap policy must count or find them a
 (Profile.tracks_unfinished). A job is also tracked temporarily, in `context.tracked`, while it has unfinished executions
 that its policy does not expect, as after a replay or a change of policy. An untracked job with the overlap policy SKIP
 can have only its newest execution unfinished. For any other untracked job, the history (the linked list of its
-executions) is searched. A job with orphans (children/orphans.py) is tracked too.
+executions) is searched. A job with orphans (children/orphans.py) is tracked too, and so is one with deferred
+executions (occurrences/deferral.py).
 """
+
+from itertools import islice
 
 from raftsched.model import levels, limits
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
-from raftsched.store.executions import orphan_rows
+from raftsched.store.executions import deferred_rows, orphan_rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import has_at_least
 
@@ -22,6 +26,11 @@ MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 
 # An execution's key and row.
 Execution = tuple[bytes, bytes]
+
+
+def is_limited(settings: Profile) -> bool:
+    """Whether an unfinished execution can matter to the next occurrence."""
+    return settings.tracks_unfinished or settings.skips_overlap
 
 
 def in_flight(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
@@ -44,7 +53,7 @@ def _newest_first(context: ApplyContext, packed_job: bytes, job_row: bytes) -> t
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
     if settings.tracks_unfinished or packed_job in context.tracked:
         tracked = of_job(context, packed_job, MAX_EXECUTIONS + 1)
-        found = context.executions.get_many(tracked[:MAX_EXECUTIONS])
+        found = context.executions.get_many(sorted(tracked[:MAX_EXECUTIONS]))
         return list(reversed(found)), len(tracked) > MAX_EXECUTIONS
     if settings.skips_overlap:
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], 1)[0], False
@@ -52,9 +61,18 @@ def _newest_first(context: ApplyContext, packed_job: bytes, job_row: bytes) -> t
 
 
 def is_unstarted(execution_row: bytes) -> bool:
-    """Whether the execution is PENDING and has had no attempt."""
-    is_pending = execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
-    return is_pending and not rows.ExecutionRow.unpack(execution_row).attempt
+    """Whether the execution is PENDING or deferred, and has had no attempt."""
+    row = rows.ExecutionRow.unpack(execution_row)
+    return (row.status == ExecutionState.PENDING and not row.attempt) or (
+        row.status == ExecutionState.SNOOZED and not row.token
+    )
+
+
+def admitted(context: ApplyContext, packed_job: bytes, job_row: bytes, limit: int) -> list[bytes]:
+    """Returns the keys of up to `limit` unfinished executions that are not deferred."""
+    if packed_job in context.tracked or context.catalog.profile(job_row[rows.JOB_PROFILE]).tracks_unfinished:
+        return list(islice(deferred_rows.admitted(context.writer, packed_job), limit))
+    return [execution_key for execution_key, _ in in_flight(context, packed_job, job_row)[0][:limit]]
 
 
 def require_history_search(context: ApplyContext, packed_job: bytes) -> None:
@@ -83,14 +101,14 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
 
 
 def of_job(context: ApplyContext, packed_job: bytes, limit: int | None = None) -> list[bytes]:
-    """Returns the keys of up to `limit` unfinished executions of a tracked job, oldest first."""
+    """Returns the keys of up to `limit` unfinished executions of a tracked job, in the order of deferred_rows.py."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.unfinished)
     if cursor.set_range(packed_job):
         for key in cursor.iternext(values=False):
             if not key.startswith(packed_job) or len(found) == limit:
                 break
-            found.append(key[keys.ID_BYTES :])
+            found.append(key[-keys.ID_BYTES :])
     return found
 
 
@@ -123,6 +141,25 @@ def untrack(context: ApplyContext, packed_job: bytes) -> None:
     if packed_job in context.tracked:
         context.writer.delete(context.tables.meta, meta_keys.META_TRACKED + packed_job)
         context.tracked.discard(packed_job)
+
+
+def forget(context: ApplyContext, packed_job: bytes) -> None:
+    """Removes the job's list, which must have no deferred execution, and ends its temporary tracking."""
+    for execution_key in of_job(context, packed_job):
+        remove(context, packed_job, execution_key)
+    untrack(context, packed_job)
+
+
+def set_deferring(context: ApplyContext, packed_job: bytes) -> None:
+    """Keeps the job off the fast paths that start executions, which know nothing of deferral."""
+    if packed_job not in context.deferring:
+        context.writer.put(context.tables.meta, meta_keys.META_DEFERRING + packed_job, b"")
+        context.deferring.add(packed_job)
+
+
+def clear_deferring(context: ApplyContext, packed_job: bytes) -> None:
+    context.writer.delete(context.tables.meta, meta_keys.META_DEFERRING + packed_job)
+    context.deferring.discard(packed_job)
 
 
 def any_tracked(context: ApplyContext) -> bool:

@@ -64,6 +64,8 @@ class FirePlan:
             self._check_tracking_policies()
         if True in (heads.records["last_execution"] != 0).tobytes() or context.tracked:
             self._find_overlaps()
+        if context.deferring:
+            self.fires_singly |= self._among(context.deferring)
         if True in self.recurs.tobytes():
             self._find_ticks()
             self._record_overlaps()

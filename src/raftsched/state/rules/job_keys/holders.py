@@ -3,10 +3,10 @@
 There are two kinds of *holders* (store/jobs/key_holders.py). A waiting job is deferred while its key has a holder,
 except that a replay does not wait for the children that it takes over.
 
-A *stopping handler* holds its places in limits, its concurrency key and the job key of its tree. It is added at a
-cancel or a run timeout (executions/stopping_handlers.py). It ends when the worker reports an outcome or a release, when
-a heartbeat no longer lists its lease, with the session, or at the first heartbeat after `until_ms`. A session without
-heartbeats ends, so that bound needs no timer.
+A *stopping handler* holds its places in limits, its job's overlap policy, its concurrency key and the job key of its
+tree. It is added at a cancel or a run timeout (executions/stopping_handlers.py). It ends when the worker reports an
+outcome or a release, when a heartbeat no longer lists its lease, with the session, or at the first heartbeat after
+`until_ms`. A session without heartbeats ends, so that bound needs no timer.
 
 A *family* holds the job key of its tree if its parent has ended, until no child is unfinished. That covers every
 descendant: an unfinished job is the root, or the child of an unfinished parent, or the child of a holder.
@@ -22,9 +22,11 @@ from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.executions import retries
 from raftsched.state.rules.executions.reports import ReportedLeaseBlock
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.executions import families
@@ -85,12 +87,21 @@ def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> 
     context.accounts.settle_stopped(stopped, context.now_ms)
     for one in stopped:
         context.writer.delete_many(context.tables.key_holders, [*one.rows()])
+        _leave_overlap_policies(context, one)
         if (one.profile or one.concurrency_key) and _has_outlasted_its_row(context, one):
             # Only this handler may have kept the sweep from removing its profile, or the key's name.
             context.catalog.marks.note_reference_dropped()
     if stopped:
         context.limits_eased(context.limits.count_stopping(stopped, -1))
     places.move_up(context, {key_holders.digest_of(one.root) for one in stopped if one.root})
+
+
+def _leave_overlap_policies(context: ApplyContext, handler: StoppingHandler) -> None:
+    if context.deferring and (packed_jobs := key_holders.jobs_of(context.writer, handler.attempt)):
+        for packed_job in packed_jobs:
+            context.writer.delete_many(context.tables.key_holders, [*key_holders.job_rows(packed_job, handler.attempt)])
+            deferral.recheck(context, packed_job)
+        retries.on_handler_stopped(context, handler)
 
 
 def _has_outlasted_its_row(context: ApplyContext, handler: StoppingHandler) -> bool:

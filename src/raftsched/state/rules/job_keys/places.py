@@ -7,8 +7,8 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.executions.retries import defer
 from raftsched.state.rules.executions.revoke import leave_waiting
-from raftsched.state.rules.executions.transitions import DEFER
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS
@@ -44,15 +44,6 @@ def admit_one(context: ApplyContext, packed_job: bytes) -> None:
         for execution_key, execution_row in executions_of(context, [packed_job]):
             leave_waiting(context, execution_key, execution_row)
             defer(context, execution_key, execution_row, NEVER_MS)
-
-
-def defer(context: ApplyContext, execution_key: bytes, execution_row: bytes, until_ms: int) -> None:
-    """Defers an execution that is neither in the ready queue nor in the due index."""
-    status = DEFER.get(execution_row[rows.EXECUTION_STATUS])
-    deferred = rows.changed_execution(execution_row, status=status, changed_ms=until_ms)
-    context.executions.put(execution_key, deferred, same_state=status is None)
-    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
-    context.due.put(keys.due(job, until_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
 
 
 def is_deferred(execution_row: bytes) -> bool:

@@ -10,6 +10,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry, traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions import retries
 from raftsched.state.rules.executions.revoke import leave_waiting
 from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.job_keys.decision import Occupant
@@ -93,4 +94,4 @@ def move_execution(context: ApplyContext, execution_key: bytes, before: bytes, a
     if ready_ms <= context.now_ms:
         ready_ms = min(ready_ms, rows.number_at(before, rows.EXECUTION_CHANGED_MS))
     leave_waiting(context, execution_key, before)
-    places.defer(context, execution_key, after, ready_ms)
+    retries.defer(context, execution_key, after, ready_ms)

@@ -2,8 +2,11 @@
 
 Under SKIP the occurrence is skipped, and under QUEUE it waits in the overlap queue. Under ALLOW it starts, up to an
 optional limit. Under REPLACE it cancels those executions and starts. The executions of a job's predecessors (retiring
-jobs that it has replaced) count too; see predecessor_runs.py. A replay ignores the policy because a person asked for
-it, but counts as unfinished for later occurrences. So does an ended run with orphans; see children/orphans.py.
+jobs that it has replaced) count too; see predecessor_runs.py. So does an ended run with orphans; see
+children/orphans.py.
+
+A replay is never skipped or queued, and counts as unfinished for later occurrences. From level 6 on, REPLACE does not
+cancel it, and any new execution may have to wait before it is ready; see deferral.py.
 """
 
 from dataclasses import dataclass
@@ -18,7 +21,7 @@ from raftsched.state.rules.executions import payload_types, unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
+from raftsched.state.rules.occurrences import deferral, overlap_queue, predecessor_runs, skipped, start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks, orphan_rows, signal_rows
@@ -26,12 +29,13 @@ from raftsched.store.jobs import job_table, movable_payloads, payloads
 from raftsched.store.jobs.dependency_rows import Work, WorkKind, is_recurring
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
-# The most unfinished executions that one occurrence cancels under REPLACE. A job can have more only through replays and
-# triggers that ignored the policy. The next occurrence then cancels the rest.
+# The most unfinished executions that one occurrence cancels under REPLACE. A job can have more only through triggers
+# that ignored the policy. The next occurrence then cancels the rest.
 REPLACE_AT_ONCE = 1_000
 # The causes of executions that the job's schedule has fired. Such executions have ascending scheduled times in the
 # job's history. Those of other causes do not, so they get an index entry by scheduled time.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 _SKIP = job_pb2.OVERLAP_POLICY_SKIP
 _ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 _QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
@@ -83,7 +87,15 @@ def start(
             # Cancelling the executions may have changed the job's row.
             job_row = job_table.get_all(context.writer, [packed_job])[0]
     execution_key, job_row = _spawn(context, settings, packed_job, job_row, scheduled_for_ms, cause, profile, payload)
+    if not ignore_overlap:
+        _admit(context, settings, packed_job, job_row, execution_key)
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
+
+
+def _admit(context: ApplyContext, settings: Profile, packed_job: bytes, job_row: bytes, execution_key: bytes) -> None:
+    """Applies deferral.py to an execution that the policy has let through. That usually proves that a place is free."""
+    if settings.overlap == _REPLACE or context.deferring or context.successors:
+        deferral.admit(context, packed_job, job_row, execution_key)
 
 
 def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
@@ -105,13 +117,8 @@ def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
     return False
 
 
-def is_limited(settings: Profile) -> bool:
-    """Whether an unfinished execution can matter to the next occurrence."""
-    return settings.tracks_unfinished or settings.overlap == _SKIP
-
-
 def track(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    """Tracks a job whose policy `is_limited`. Only its newest execution can be missing from its list."""
+    """Tracks a job whose policy limits overlap. Only its newest execution can be missing from its list."""
     unfinished.track(context, packed_job)
     if _is_unfinished(context, newest := job_row[rows.JOB_LAST_EXECUTION]):
         unfinished.add(context, packed_job, newest)
@@ -144,7 +151,7 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
         if is_late:
             start_deadline.skip_unfired(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
-        execution_key, _ = _spawn(
+        execution_key, job_row = _spawn(
             context,
             settings,
             packed_job,
@@ -154,6 +161,7 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
             occurrence.profile,
             payload,
         )
+        _admit(context, settings, packed_job, job_row, execution_key)
         _notify_instance(context, packed_job, occurrence, keys.unpack_id(execution_key))
         return
 
@@ -193,13 +201,17 @@ def policy_changed(context: ApplyContext, packed_job: bytes, before: bytes, job_
     QUEUE, the queued occurrences are recorded as skipped.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    matters = is_limited(settings)
+    if deferral.has_deferred(context, packed_job):
+        # The list is complete, and may be too long to rebuild. The job stays tracked while any execution is deferred.
+        if settings.overlap != _QUEUE:
+            skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
+        deferral.recheck(context, packed_job)
+        return
+    matters = unfinished.is_limited(settings)
     found, has_more = unfinished.in_flight(context, packed_job, before) if matters else ([], False)
     if has_more:
         unfinished.require_history_search(context, packed_job)
-    for execution_key in unfinished.of_job(context, packed_job):
-        unfinished.remove(context, packed_job, execution_key)
-    unfinished.untrack(context, packed_job)
+    unfinished.forget(context, packed_job)
     if settings.overlap != _QUEUE:
         skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
     if not matters:
@@ -243,6 +255,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 def continue_if_idle(context: ApplyContext, packed_job: bytes) -> None:
     """Ends the tracking of a job that has no work left, and starts its next queued occurrence."""
+    deferral.recheck(context, packed_job)
     if not (unfinished.of_job(context, packed_job, 1) or unfinished.has_orphans(context, packed_job)):
         unfinished.untrack(context, packed_job)
         start_next_queued(context, packed_job)
@@ -286,19 +299,33 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 
 
 def _replace(context: ApplyContext, packed_job: bytes) -> bool:
-    """Cancels the executions and orphans of the job and its predecessors; returns whether it found an execution."""
+    """Cancels the executions and orphans of the job and its predecessors; returns whether it found an execution.
+
+    From level 6 on it spares replays, with the orphans that they have taken over. Their dead letters are resolved
+    already, so a cancelled replay could not be repeated.
+    """
     # The predecessors' queues are emptied first, or cancelling an execution would start their next occurrence.
     for earlier in predecessor_runs.linked_predecessors(context, packed_job):
         skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, packed_job, REPLACE_AT_ONCE)
     execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited_executions(context, packed_job)]
+    if context.level >= levels.DEFERRED_OVERLAP:
+        found = dict(context.executions.get_many(sorted(execution_keys)))
+        execution_keys = [key for key in execution_keys if rows.cause_of(found[key]) != _REPLAY]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
     for owner in _jobs_with_orphans(context, packed_job):
         for family in list(islice(orphan_rows.below(context.writer, owner), REPLACE_AT_ONCE)):
-            family_walks.cancel(context.writer, context.index, families.get(context.writer, family))
+            if not _has_unfinished_root(context, family):
+                family_walks.cancel(context.writer, context.index, families.get(context.writer, family))
     return bool(execution_keys)
+
+
+def _has_unfinished_root(context: ApplyContext, family: int) -> bool:
+    root = orphan_rows.root_of(context.writer, family)
+    top = root and families.find(context.writer, root.family)
+    return bool(top and _is_unfinished(context, keys.pack_id(top.execution)))
 
 
 def _spawn(

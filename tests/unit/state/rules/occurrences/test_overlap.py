@@ -17,6 +17,7 @@ from tests.unit.state.support.machines import (
     MINUTE_MS,
     PENDING,
     RUNNING,
+    SNOOZED,
     START_MS,
     SUCCEEDED,
     Node,
@@ -138,9 +139,9 @@ def test_replace_revokes_a_running_execution_and_notifies_its_worker(node: Node)
     (first,) = leased.executions
     reason = worker_pb2.CANCEL_REASON_REPLACED
     assert node.effects.leases_ended == [LeaseEnded(session, leased.token, [first], reason, {first: False})]
-    assert statuses(node, job) == [CANCELLED, PENDING]
+    assert statuses(node, job) == [CANCELLED, SNOOZED]
     assert node.ack(leased.token, leased.executions) == [first]
-    assert node.state_of(first) == CANCELLED
+    assert statuses(node, job) == [CANCELLED, PENDING]
     node.check()
 
 
@@ -154,7 +155,7 @@ def test_replace_cancels_pending_leased_and_failed_executions(node: Node, left_a
             node.fail(leased.token, leased.executions)
     node.advance(MINUTE_MS)
     node.fire()
-    assert statuses(node, job) == [CANCELLED, PENDING]
+    assert statuses(node, job) == [CANCELLED, SNOOZED if left_as == LEASED else PENDING]
     assert node.skipped(job) == []
     node.check()
 

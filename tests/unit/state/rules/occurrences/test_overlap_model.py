@@ -31,6 +31,8 @@ class Model:
     waiting: list[int] = field(default_factory=list)
     skipped: int = 0
     replaced: int = 0
+    # The times in `running` that are those of replays.
+    replays: set[int] = field(default_factory=set)
 
     def comes(self, time_ms: int, *, ignores: bool = False) -> None:
         busy = bool(self.running)
@@ -47,8 +49,8 @@ class Model:
                     self.skipped += 1
                 return
             if self.policy == REPLACE:
-                self.replaced += len(self.running)
-                self.running = []
+                self.replaced += len({*self.running} - self.replays)
+                self.running = [one for one in self.running if one in self.replays]
         self.running.append(time_ms)
 
     def ends(self, time_ms: int) -> None:
@@ -77,6 +79,8 @@ class Run:
         self.session = node.open_session(ttl_ms=DAY_MS)
         self.leases: list[tuple[int, int]] = []
         self.minutes = 0
+        # The times of the triggers that ignored the policy, by job.
+        self.ignoring: set[tuple[int, int]] = set()
 
     def tick(self) -> None:
         # Executions in backoff become ready before the tick, and stay unfinished.
@@ -95,6 +99,7 @@ class Run:
         self.node.do(command_pb2.TriggerJob(job=job, ignore_overlap=ignores))
         last = dict(self.node.table("extras"))[keys.extra(keys.pack_id(job), keys.EXTRA_LAST_TRIGGER)]
         self.models[job].comes(keys.unpack_id(last), ignores=ignores)
+        self.ignoring |= {(job, keys.unpack_id(last))} if ignores else set()
 
     def lease(self) -> None:
         leased = self.node.lease(self.session, limit=self.chance.randrange(1, 6))
@@ -109,7 +114,7 @@ class Run:
                 self.node.ack(token, [number])
             elif how == "release":
                 self.node.release(token, [number])
-            elif how == "cancel":
+            elif how == "cancel" and before.status not in FINISHED:
                 self.node.do(command_pb2.CancelExecution(execution=number, dropped_token=token))
             else:
                 self.node.fail(token, [number], permanent=how == "bury")
@@ -129,6 +134,7 @@ class Run:
             row = self.node.execution(number)
             self.node.do(command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids([number])))
             self.models[row.job].comes(row.scheduled_for_ms, ignores=True)
+            self.models[row.job].replays.add(row.scheduled_for_ms)
 
     def restart(self) -> None:
         self.node.machine.commit()
@@ -147,6 +153,10 @@ class Run:
             waiting = [rows.WAITING.unpack_from(value)[0] for key, value in extras if key.startswith(prefix)]
             assert waiting == model.waiting
             assert sum(count for _, _, count, reason in self.node.skipped(job) if reason == OVERLAP) == model.skipped
+            # A lease counts until its report, even if the execution was replaced.
+            handlers = [row for _, number in self.leases if (row := self.node.execution(number)).job == job]
+            bound = [row for row in handlers if (job, row.scheduled_for_ms) not in self.ignoring]
+            assert len(bound) <= (1 if model.policy != ALLOW else model.limit or len(bound))
         self.node.check()
 
 
