@@ -19,6 +19,7 @@ from tests.unit.state.support.machines import (
     LEASED,
     MINUTE_MS,
     PENDING,
+    SNOOZED,
     Node,
     ack_command,
 )
@@ -154,7 +155,7 @@ def test_the_replace_policy_revokes_leases_in_bounded_steps(node: Node) -> None:
     assert max(written) < row_budget.MAX_ROWS + 2 * 1_000 + 10
     assert count == 1_000
     assert statuses(node, blocks) == {CANCELLED: 1_000}
-    assert {node.state_of(node.job(job).last_execution) for job in jobs} == {PENDING}
+    assert {node.state_of(node.job(job).last_execution) for job in jobs} == {SNOOZED}
 
 
 @pytest.mark.parametrize("downstreams", [30, 1])

@@ -201,11 +201,11 @@ def policy_changed(context: ApplyContext, packed_job: bytes, before: bytes, job_
     QUEUE, the queued occurrences are recorded as skipped.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    deferral.recheck(context, packed_job)
     if deferral.has_deferred(context, packed_job):
         # The list is complete, and may be too long to rebuild. The job stays tracked while any execution is deferred.
         if settings.overlap != _QUEUE:
             skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
-        deferral.recheck(context, packed_job)
         return
     matters = unfinished.is_limited(settings)
     found, has_more = unfinished.in_flight(context, packed_job, before) if matters else ([], False)

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import stopping_handlers
+from raftsched.state.rules.occurrences import deferral
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.meta import meta_keys
@@ -33,6 +34,7 @@ def link_by_name(context: ApplyContext, namespace: str, name: str, packed_job: b
 
 def unlink(context: ApplyContext, predecessor: bytes, packed_job: bytes) -> None:
     stopping_handlers.pass_on(context, predecessor, packed_job)
+    deferral.recheck(context, packed_job)
     context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + packed_job)
     _save(
         context,

@@ -94,13 +94,13 @@ def test_the_keys_outlast_the_cancelled_job_and_a_sweep(node: Node) -> None:
 
 
 @pytest.mark.parametrize("has_key", [False, True])
-def test_the_overlap_policy_replace_waits_only_with_a_concurrency_key(node: Node, has_key: bool) -> None:
+def test_the_overlap_policy_replace_waits_with_or_without_a_concurrency_key(node: Node, has_key: bool) -> None:
     node.create(every_ms=1_000, overlap=OVERLAP_POLICY_REPLACE, **(EXCLUSIVE if has_key else {}))
     old = take(node)
     node.advance(1_000)
-    assert bool(take(node).executions) != has_key
+    assert not take(node).executions
     node.release(old.token, old.executions)
-    assert bool(take(node).executions) == has_key
+    assert take(node).executions
 
 
 def test_a_cancelled_parent_and_its_child_keep_their_concurrency_keys(node: Node) -> None:
