@@ -39,7 +39,18 @@ LAYERS = (
     "model",
 )
 # Every layer may import these.
-SHARED = {"v1", "access_tokens", "descriptors", "installation", "masking", "pki", "process_one", "saved_text", "system"}
+SHARED = {
+    "v1",
+    "access_tokens",
+    "descriptors",
+    "installation",
+    "masking",
+    "pki",
+    "process_one",
+    "saved_text",
+    "secret_forms",
+    "system",
+}
 PURE_LAYERS = ("state", "inputs", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 

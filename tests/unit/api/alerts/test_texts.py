@@ -77,6 +77,7 @@ async def test_a_skipped_run_names_its_queue(core: LocalCore, client: Client, re
             "a b sesame xyz",
             "*** *** ***",
         ),
+        ({"command": 'sh -c "mysql -phunter2" && curl "http://x/?key=sesame"'}, "hunter2 sesame", "*** ***"),
         ({"env": {"PASSWORD": "unguessable"}}, "the end of its output:\nssable x", "the end of its output:\n… x"),
         ({}, "cannot reach redis://:p@ss@cache:6379/0", "cannot reach redis://:***@cache:6379/0"),
         ({}, "url=https://x/?access_token=abc123&page=2", "url=https://x/?access_token=***&page=2"),

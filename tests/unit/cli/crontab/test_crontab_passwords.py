@@ -29,6 +29,8 @@ def output_of(text: str, *options: str) -> str:
         "@daily restic --password hunter2",
         "@daily redis-cli -a hunter2 save",
         "@daily sshpass -p hunter2 ssh x",
+        "SLACK=https://hooks.slack.com/services/T0/B0/hunter2",
+        "@daily git pull https://ghp_hunter2hunter2@example.com/shop",
     ],
 )
 def test_a_password_gets_a_warning_and_is_masked(text: str) -> None:
