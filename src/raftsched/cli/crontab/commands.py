@@ -59,7 +59,12 @@ def crontab() -> None:
     metavar="NAME",
     help="User who runs the commands of a file without a user column.  [default: the worker's user]",
 )
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of lines without CRON_TZ.  [default: this machine's]")
+@click.option(
+    "--tz",
+    type=ZONE,
+    metavar="ZONE",
+    help="Time zone of lines without CRON_TZ.  [default: that of the last import, else this machine's]",
+)
 @click.option(
     "--dialect",
     type=Keyword(DIALECTS),
@@ -170,6 +175,8 @@ def import_crontab(
             start_deadline=_delta(_START_DEADLINE_MS + (jitter or 0) if start_deadline is None else start_deadline),
             at_most_once=at_most_once is not False,
             at_most_once_grace=_delta(at_most_once_grace),
+            is_source_local=not source,
+            is_zone_local=not tz,
         )
         _check_options(options, is_written=write is not None)
         parsed = _read(file, system, user, dialect, sync=mode.sync)

@@ -75,6 +75,9 @@ class ImportOptions:
     start_deadline: timedelta | None = None
     at_most_once: bool = False
     at_most_once_grace: timedelta | None = None
+    # No option has given these, so they depend on the machine that runs the import.
+    is_source_local: bool = False
+    is_zone_local: bool = False
 
     @property
     def application(self) -> str:

@@ -6,7 +6,7 @@ no call itself. It learns the existing jobs from the cluster or from a file that
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from raftsched.cli.crontab.file import Crontab, Remark
 from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions, ValidLine, check_lines, spec_of_line, traits_of
@@ -58,8 +58,13 @@ def plan_import(
 
     `is_foreign` says whether a job outside `jobs` has a name. Without `may_rename`, all existing jobs keep their names.
     """
+    warnings = []
+    if options.is_zone_local and (zone := _earlier_zone(crontab, jobs)) and zone != options.time_zone:
+        reason = f"the jobs keep their time zone {zone}, although this machine has {options.time_zone}; --tz changes it"
+        warnings.append(Remark(0, "", reason))
+        options = replace(options, time_zone=zone)
     lines, invalid = check_lines(crontab, options)
-    plan = ImportPlan(options, refused=[*crontab.refused, *invalid])
+    plan = ImportPlan(options, refused=[*crontab.refused, *invalid], warnings=warnings)
     plan.is_broken = crontab.has_unreadable_setting or bool(plan.refused and not lines)
     # A line that has been changed to @reboot has no typo. It has left the schedule.
     mistyped = [
@@ -83,6 +88,13 @@ def plan_import(
         plan.planned.append(PlannedJob(line, spec, own, was))
     _warn_of_lost_jobs(plan, [traits[at] for at, job in enumerate(jobs) if job.is_paused and at not in matched])
     return plan
+
+
+def _earlier_zone(crontab: Crontab, jobs: Sequence[ImportedJob]) -> str | None:
+    """Returns the time zone that earlier imports gave to lines without CRON_TZ, if a job shows it."""
+    ignores_cron_tz = any(entry.environment.get("CRON_TZ") and not entry.time_zone for entry in crontab.entries)
+    zones = Counter(job.spec.time_zone for job in jobs if ignores_cron_tz or not job.shell.env.get("CRON_TZ"))
+    return max(zones, key=zones.__getitem__, default=None)
 
 
 def _refuse_ambiguous(

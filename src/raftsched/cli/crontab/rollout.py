@@ -6,17 +6,20 @@ repeated import recognizes the job under either name, so an import may be interr
 """
 
 import re
-from collections import Counter
+import shlex
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, fields, replace
+from pathlib import PurePath
 from typing import Any
 
 from raftsched.cli.crontab.file import Crontab, Remark
 from raftsched.cli.crontab.jobs import SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job
 from raftsched.cli.crontab.plans import ImportPlan, PlannedJob, plan_import
 from raftsched.cli.hosts.labels import HOST_LABEL
-from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.progress import Show
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, OwnedByOther, UnknownName
 from raftsched.client.messages.convert import encode_payload
@@ -80,7 +83,7 @@ class Rollout:
         raise Failure("other callers keep changing the jobs of this host", advice="repeat the command")
 
     def _plan(self, crontab: Crontab) -> ImportPlan:
-        found = self._jobs_of_source()
+        found = self._jobs(labels={SOURCE_LABEL: self._options.source})
         jobs = [job for job in found if job.host in self._hosts]
         plan = plan_import(crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync)
         if self._lacks_at_most_once:
@@ -97,12 +100,42 @@ class Rollout:
                 f"crontab has changed its queue, its work is doubled until you import it with --sync --move-from {host}"
             )
             plan.warnings.append(Remark(0, "", reason))
+        if plan.planned and not jobs:
+            self._check_other_sources(plan)
         return plan
 
-    def _jobs_of_source(self) -> list[ImportedJob]:
-        """Returns the jobs of the crontab's source on all hosts, oldest first."""
+    def _check_other_sources(self, plan: ImportPlan) -> None:
+        """Warns if the queue runs most of a new crontab's commands already, from another source.
+
+        With --sync, raises Failure if the file looks like another checkout of that source, because no later --sync
+        would remove the doubles. The file is not taken for that source: a wrong guess would prune another's jobs.
+        """
+        options, by_source = self._options, defaultdict[str, list[ImportedJob]](list)
+        for job in self._jobs(queue=options.queue, handler=SHELL_HANDLER, recurring=True):
+            if (source := job.spec.labels.get(SOURCE_LABEL)) and source != options.source:
+                by_source[source].append(job)
+        lines = [one.line.traits for one in plan.planned]
+        reasons = []
+        for source, jobs in by_source.items():
+            shells = [job.shell for job in jobs]
+            commands = {(one.command, one.user) for one in shells}
+            if 2 * (count := sum((line.command, line.user) in commands for line in lines)) < len(lines):
+                continue
+            finding = f"the queue {options.queue} already runs {count:,} of these commands, from {source}"
+            same = f"--source {shlex.quote(source)}"
+            whole = {(one.command, one.user, frozenset(one.env.items())) for one in shells}
+            is_copy = 2 * sum((line.command, line.user, line.environment) in whole for line in lines) > len(lines)
+            has_same_name = options.is_source_local and PurePath(source).name == PurePath(options.source).name
+            if is_copy and has_same_name and self._mode.sync:
+                advice = f"give {same} if this is the same crontab, or a new --source if both are to run"
+                raise Failure(finding, exit_code=USAGE, advice=advice)
+            reasons.append(f"{finding}. If this is the same crontab, its work is doubled; its imports need {same}")
+        plan.warnings += [Remark(0, "", reason) for reason in reasons[:1]]
+
+    def _jobs(self, **filters: Any) -> list[ImportedJob]:
+        """Returns the matching jobs that can be a line's job, oldest first."""
         try:
-            found = [*self._client.list(labels={SOURCE_LABEL: self._options.source}, linearizable=True)]
+            found = [*self._client.list(**filters, linearizable=True)]
         except UnknownName:
             # Nothing was ever registered in the namespace.
             return []

@@ -75,6 +75,29 @@ def test_hosts_and_files_leave_each_others_jobs_alone(site: Site) -> None:
     assert [*site.jobs()] == ["db1/rotate-2", "web1/rotate", "db1/rotate-3", "db1/sitemap"]
 
 
+def test_another_checkout_does_not_double_the_jobs(site: Site) -> None:
+    site.load("@daily a\n@daily b")
+    before, first = site.ids(), site.directory / "tab"
+    site.directory /= "other"
+    site.directory.mkdir()
+    result = site.cli.run("crontab", "import", *site.arguments("@hourly a\n@daily b\n@daily c"), "--sync")
+    assert (result.exit_code, f"--source {first}" in result.output, site.ids()) == (2, True, before)
+    assert "doubled" in notes(site.load("STAGE=test\n@daily a\n@daily b"))
+    assert "doubled" in notes(site.load("@daily a\n@daily b", "--source=ann@laptop"))
+
+
+def test_the_jobs_keep_their_time_zone_on_another_machine(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    def zones_after(text: str, local: str, *options: str) -> list[str]:
+        monkeypatch.setenv("TZ", local)
+        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync", *options)
+        return [job.time_zone for job in site.jobs().values()]
+
+    berlin, tokyo, lima = "Europe/Berlin", "Asia/Tokyo", "America/Lima"
+    assert zones_after(f"@daily a\nCRON_TZ={tokyo}\n@daily b\n@daily c", berlin) == [berlin, tokyo, tokyo]
+    assert zones_after("@daily a\n@daily b\n@daily new", lima) == [berlin] * 3
+    assert zones_after("@daily a", lima, f"--tz={lima}") == [lima]
+
+
 def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:
     site.load("@daily a\n@daily b\n@daily gone")
     before = site.ids()
