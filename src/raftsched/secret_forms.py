@@ -22,6 +22,7 @@ SHELL_WORD = re.compile(r"""(?:\\.|"(?:\\.|[^"\\\n])*+"?|'[^'\n]*+'?|[^\s"'\\;&|
 _WORD = f"({SHELL_WORD.pattern})"
 # The rest of a program's name, and some of its arguments.
 _ARGUMENTS = r"[^\s|;&]{0,20}+(?=\s)(?:[^\n|;&]|&(?=\w)){0,300}?"
+_LOGIN_OPTION = r"(?:-[A-Za-z]{0,9}u|--user)[ =]*+[^\s:]{1,200}+:"
 # Each form has a description of its place, and a pattern whose only group is the secret, with any quotes.
 FORMS = tuple(
     (place, re.compile(form))
@@ -35,8 +36,7 @@ FORMS = tuple(
         ("the option -p", rf"(?:mysql|mariadb){_ARGUMENTS}\s-p{_WORD}"),
         ("the option -p", rf"(?:sshpass(?:\s++-[a-zA-Z])*?|\bmongo{_ARGUMENTS})\s++-p *+{_WORD}"),
         ("the option -a", rf"redis-cli{_ARGUMENTS}\s-a ++{_WORD}"),
-        ("the option -u", rf"curl{_ARGUMENTS}\s(?:-[A-Za-z]{{0,9}}u|--user)[ =]*+[^\s:]{{1,200}}+:([^\s\"';|]++)"),
-        ("the option -u", rf"curl{_ARGUMENTS}\s(?:-[A-Za-z]{{0,9}}u|--user)[ =]*+[^\s:\"']{{1,200}}+:{_WORD}"),
+        ("the option -u", rf"""curl{_ARGUMENTS}\s{_LOGIN_OPTION}([^\s"';|]++|{SHELL_WORD.pattern})"""),
         # The tokens of AWS, GitHub, GitLab, Slack and Stripe, and JSON Web Tokens.
         ("a token", r"\b(A[KS]IA[A-Z0-9]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[a-z]-|[rs]k_live_)[\w-]{10,}+)"),
         ("a token", r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]++\.[\w-]++)"),
