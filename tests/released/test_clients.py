@@ -198,7 +198,8 @@ def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tm
 
     def sync(crontab: str) -> list[str]:
         (tmp_path / "crontab").write_text(crontab)
-        found = command("--json", "crontab", "import", tmp_path / "crontab", "--tz=UTC", "--sync", nodes=nodes).document
+        options = ("--tz=UTC", "--sync", f"--queue=host{number}")
+        found = command("--json", "crontab", "import", tmp_path / "crontab", *options, nodes=nodes).document
         assert any("lack at_most_once" in note["reason"] for note in found["notes"])
         return [line["outcome"] for line in found["lines"]]
 

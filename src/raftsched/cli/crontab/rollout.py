@@ -111,7 +111,8 @@ class Rollout:
         would remove the doubles. The file is not taken for that source: a wrong guess would prune another's jobs.
         """
         options, by_source = self._options, defaultdict[str, list[ImportedJob]](list)
-        for job in self._jobs(queue=options.queue, handler=SHELL_HANDLER, recurring=True):
+        # The filter `recurring` only shortens the list, and nodes before 0.3.0 refuse it.
+        for job in self._jobs(queue=options.queue, handler=SHELL_HANDLER, recurring=self._level >= levels.AT_MOST_ONCE):
             if (source := job.spec.labels.get(SOURCE_LABEL)) and source != options.source:
                 by_source[source].append(job)
         lines = [one.line.traits for one in plan.planned]
