@@ -192,6 +192,8 @@ class WorkerStream:
         # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
         # exchanges.
         self._known_settings: dict[bytes, int] | None = None
+        # Every renewal repeats this flag of the Hello, because a session from before level 6 has not stored it.
+        self._claims_starts = False
         # The lease and the Ack that travel in fragments, if the worker uses those.
         self._uses_fragments = False
         self._download: Download | None = None
@@ -279,7 +281,7 @@ class WorkerStream:
         settings = self._settings
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
         self._known_settings = {} if hello.uses_exchanges else None
-        self._uses_fragments = hello.uses_fragments
+        self._uses_fragments, self._claims_starts = hello.uses_fragments, hello.claims_starts
         add = partial(
             self._core.rounds.planner.open,
             uses_exchanges=hello.uses_exchanges,
@@ -669,7 +671,9 @@ class WorkerStream:
             # If the renewal of the session failed otherwise, for example by a timeout, the worker gets no response. It
             # sends another heartbeat, or stops its handlers before its session can expire.
 
-        self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
+        command = renew_command(self.session, heartbeat, self._settings.grant_timeout_ms)
+        command.renew.sessions[0].claims_starts = self._claims_starts
+        self._submit(command, 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
         command, ops = self._reports.started_command(started)

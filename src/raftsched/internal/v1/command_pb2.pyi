@@ -863,16 +863,18 @@ class Renew(_message.Message):
     def __init__(self, sessions: _Optional[_Iterable[_Union[RenewSession, _Mapping]]] = ..., grant_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class RenewSession(_message.Message):
-    __slots__ = ("session", "held_tokens", "sequence", "draining")
+    __slots__ = ("session", "held_tokens", "sequence", "draining", "claims_starts")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     session: int
     held_tokens: bytes
     sequence: int
     draining: bool
-    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ...) -> None: ...
+    claims_starts: bool
+    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ..., claims_starts: bool = ...) -> None: ...
 
 class Lease(_message.Message):
     __slots__ = ("session", "queues", "limit", "payload_bytes_limit")

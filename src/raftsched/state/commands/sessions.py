@@ -292,6 +292,8 @@ def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.S
     if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)
+    if renewal.claims_starts and not row.claims_starts:
+        renewed = replace(renewed, claims_starts=True)
     if renewed == row:
         return
     _write(context, renewal.session, row, renewed)

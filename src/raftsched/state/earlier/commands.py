@@ -198,6 +198,8 @@ def _clear_fire_below(command: Command) -> None:
 def _clear_start_claims(command: Command) -> None:
     if command.open_session.claims_starts:
         command.open_session.claims_starts = False
+    for renewal in command.renew.sessions:
+        renewal.claims_starts = False
     for claim in (command.claim_key, *command.change_keys.claims):
         if claim.starts_attempt:
             claim.starts_attempt = False
