@@ -7,6 +7,8 @@ from enum import Enum, auto
 # A worker of release 0.1.0 does not declare its handlers. It fails an execution that it cannot run with this error
 # class.
 HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
+# The handler of shell workers, which runs the command in its payload.
+SHELL_HANDLER = "shell.run"
 DIGEST_BYTES = 16
 
 

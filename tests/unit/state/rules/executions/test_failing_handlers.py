@@ -117,6 +117,16 @@ def test_a_handler_that_never_succeeded_starts_once_a_second_in_each_slot(node: 
     assert fleet.run(3, down) == 3 * PER_S
 
 
+def test_failing_shell_commands_do_not_delay_those_of_other_hosts(node: Node) -> None:
+    fleet = Fleet(node, 1, handler="shell.run")
+    fleet.run(2, up)
+    node.create(50, handler="shell.run", max_attempts=1)
+    fleet.run(1, down)
+    node.create(50, handler="shell.run", queue="db1")
+    node.fire()
+    assert len(node.lease(node.open_session("db1"), 50, "db1").executions) == 50
+
+
 def test_a_batch_after_a_trickle_is_not_paced_like_a_single_slot(node: Node) -> None:
     fleet = Fleet(node, 1)
     for _ in range(12):
