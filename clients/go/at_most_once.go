@@ -73,10 +73,10 @@ func (s *session) withinGrace(l *lease, now time.Duration) bool {
 	return l.startsOnce() && now < s.renewedSent+l.grace-expiryMargin
 }
 
-// outlastsOutage reports whether a run that starts at most once, or its outcome, still needs this session.
+// outlastsOutage reports whether the handler of a run that starts at most once still needs this session.
 func (s *session) outlastsOutage(now time.Duration) bool {
 	for _, l := range s.byID {
-		if s.withinGrace(l, now) {
+		if s.withinGrace(l, now) && !l.claiming && !l.ended {
 			return true
 		}
 	}

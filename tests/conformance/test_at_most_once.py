@@ -140,6 +140,23 @@ async def test_a_lost_session_stops_a_run_within_its_grace_time(start_cluster: S
 
 
 @rule("W53")
+@pytest.mark.soak
+async def test_an_unreported_outcome_keeps_no_worker_from_a_restored_cluster(
+    start_cluster: StartCluster,
+) -> None:
+    async with start_cluster(ttl_ms=1_000) as cluster:
+        [node] = cluster.nodes
+        await cluster.hold(at_most_once_grace_ms=HOUR_MS)
+        await node.stop()
+        cluster.lease_only_at(None)
+        cluster.expire()
+        cluster.cluster_id = "restored"
+        await node.start()
+        cluster.gate.touch()
+        await cluster.until(lambda: cluster.sessions)
+
+
+@rule("W53")
 async def test_a_stopping_worker_waits_out_an_outage_to_report(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=1_000) as cluster:
         [node] = cluster.nodes

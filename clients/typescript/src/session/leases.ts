@@ -71,9 +71,10 @@ export class Leases {
     return [...this.#byId.values()].some(startsOnce);
   }
 
-  /** Whether such a run, or its outcome, still needs this session after `silentMs` without a renewal. */
+  /** Whether the handler of such a run still needs this session after `silentMs` without a renewal. */
   outlasts(silentMs: number): boolean {
-    return [...this.#byId.values()].some((lease) => startsOnce(lease) && silentMs < graceMsOf(lease));
+    const called = [...this.running.values()].filter((lease) => !lease.ended && !isClaiming(lease));
+    return called.some((lease) => silentMs < graceMsOf(lease));
   }
 
   /** The value of `Goodbye.all_reported`; see worker.proto. */

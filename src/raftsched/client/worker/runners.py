@@ -207,6 +207,11 @@ class RunnerPool:
         """Returns the contexts of the running handlers."""
         return [runner.current for runner in self._runners if runner.current is not None]
 
+    def longest_grace_ms(self) -> int:
+        """Returns the longest grace time among the running handlers that were called, or 0."""
+        called = (one for one in self._runners if one.current is not None and one.index in one.block.claimed)
+        return max((one.block.grace_ms(one.index) for one in called), default=0)
+
     def add(self, block: HeldLeaseBlock) -> None:
         """Queues the lease block's executions, which start as slots become free."""
         self._accepted += block.count - len(block.dropped)

@@ -146,9 +146,8 @@ class Session:
 
     @property
     def is_needed(self) -> bool:
-        """Whether the session is live, or has a run that starts at most once and is within its grace time."""
-        grace_ms = self._leases.longest_grace_ms()
-        return not self.lapsed or time.monotonic() < self.renewed_s + grace_ms / 1000
+        """Whether the session is live, or the handler of a run that starts at most once is within its grace time."""
+        return not self.lapsed or time.monotonic() < self.renewed_s + self._pool.longest_grace_ms() / 1000
 
     @property
     def all_reported(self) -> bool:
