@@ -134,22 +134,39 @@ def written_forms(secret: str) -> set[bytes]:
     in_shells = secret.replace("'", r"'\''"), secret.replace("'", "'\"'\"'")
     texts = secret, *in_json, in_json[0].replace("/", r"\/"), *in_urls, *in_shells, html.escape(secret)
     forms = {text.encode(errors="surrogateescape") for text in (*texts, repr(secret)[1:-1])}
-    # The last character of Base64 may depend on the byte that follows the secret.
-    in_base64 = base64.b64encode(encoded)[: len(encoded) * 4 // 3]
-    return forms | {in_base64} if len(in_base64) >= 8 else forms
+    return forms | set(_in_base64(encoded)) if len(encoded) >= 6 else forms
+
+
+def _in_base64(secret: bytes) -> Iterator[bytes]:
+    """Yields the characters of Base64 that depend only on the secret, for each position in a group of three bytes.
+
+    The secret is often part of a longer text, such as the "user:password" of HTTP's authentication.
+    """
+    for before in range(3):
+        yield base64.b64encode(bytes(before) + secret)[(before * 4 + 2) // 3 : (before + len(secret)) * 4 // 3]
 
 
 class StreamMask:
     """Masks secrets in bytes that arrive in chunks. The result does not depend on where the chunks end.
 
     Invariant: `_held` is the longest end of the input that may yet become a secret. Its first `_covered` bytes belong
-    to an earlier secret, whose mask has been returned.
+    to an earlier secret, whose mask has been returned, or are skipped.
     """
 
     def __init__(self, secrets: Iterable[bytes]) -> None:
         self._secrets = [secret for secret in secrets if secret]
         self._held = b""
         self._covered = 0
+        self.longest = max(map(len, self._secrets), default=0)
+
+    def skip(self) -> int:
+        """Prepares for a gap in the input. Returns how many bytes around the gap are left out too.
+
+        Those are the held bytes and the next `longest` ones, which may be parts of a secret.
+        """
+        left_out = len(self._held) + self.longest
+        self._held, self._covered = b"", self.longest
+        return left_out
 
     def feed(self, chunk: bytes, *, is_last: bool = False) -> bytes:
         """Returns the next part of the masked stream."""

@@ -42,6 +42,10 @@ _CANCELS_AT_EXIT = 3
 _SUPERVISOR = str(Path(__file__).with_name("supervisor.py"))
 
 _CHUNK_BYTES = 65_536
+# After masking, the worker only collects a command's output for this many times as long as the masking took.
+_MASKING_PAUSE_FACTOR = 10
+# Of the output that was collected meanwhile, only this much is masked and kept.
+_MAX_UNMASKED_BYTES = 2 * MAX_SMALL_RESULT_BYTES
 
 _DEFAULT_SHELL = "/bin/sh"
 # The PATH that Debian's cron inherits from systemd and passes to commands.
@@ -148,7 +152,8 @@ async def run_command(
     """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
     `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
-    `on_output` is called with each chunk of output, and with b"" at the end. `secrets` are masked in all output.
+    `on_output` is called with chunks of output, and with b"" at the end. Of a flood, it is sure to get only the end.
+    `secrets` are masked in all output.
 
     If the calling task is cancelled, all the command's descendants get SIGTERM, and SIGKILL after STOP_GRACE_S or at a
     second cancellation. The call ends only when they are gone. Raises CommandStopped at one of the `limits`.
@@ -291,11 +296,18 @@ class _Output:
     """A pipe that collects a command's masked output. `tail` keeps its last MAX_SMALL_RESULT_BYTES; `seen` counts all.
 
     The supervisor shares the read end, and discards what a daemon writes after the worker has stopped listening.
+
+    Masking is slow with many secrets. So that it does not slow the command, it skips output that `tail` would not keep.
     """
 
     def __init__(self, on_output: Callable[[bytes], None], secrets: Sequence[bytes]) -> None:
         self._on_output = on_output
         self._mask = masking.StreamMask(secrets)
+        # The end of the output that awaits masking, and the number of bytes that were dropped before it.
+        self._unmasked = bytearray()
+        self._dropped = 0
+        # Set during a pause in masking.
+        self._pause: asyncio.TimerHandle | None = None
         self.read_end, self.write_end = os.pipe()
         self.tail = bytearray()
         self.seen = 0
@@ -329,16 +341,36 @@ class _Output:
             chunk = os.read(self.read_end, _CHUNK_BYTES)
         except BlockingIOError:
             return
-        if chunk:
-            self._add(self._mask.feed(chunk))
-        else:
+        if not chunk:
             self._end()
+            return
+        self._unmasked += chunk
+        if (excess := len(self._unmasked) - _MAX_UNMASKED_BYTES - 2 * self._mask.longest) > 0:
+            del self._unmasked[:excess]
+            self._dropped += excess
+        if self._pause is None:
+            self._mask_and_pause()
+
+    def _mask_and_pause(self) -> None:
+        self._pause = None
+        if self._unmasked:
+            began_s = time.thread_time()
+            self._mask_collected(is_last=False)
+            pause_s = (time.thread_time() - began_s) * _MASKING_PAUSE_FACTOR
+            self._pause = self._loop.call_later(pause_s, self._mask_and_pause)
+
+    def _mask_collected(self, *, is_last: bool) -> None:
+        if self._dropped:
+            self.seen += self._dropped + self._mask.skip()
+            self.tail.clear()
+        collected, self._unmasked, self._dropped = bytes(self._unmasked), bytearray(), 0
+        self._add(self._mask.feed(collected, is_last=is_last))
 
     def _end(self) -> None:
         if not self._ended.is_set():
             self._ended.set()
             self._loop.remove_reader(self.read_end)
-            self._add(self._mask.feed(b"", is_last=True))
+            self._mask_collected(is_last=True)
             self._on_output(b"")
 
     def _add(self, chunk: bytes) -> None:

@@ -1,5 +1,6 @@
 """Environment files are read as people write them, and their values are masked."""
 
+import base64
 import shlex
 from pathlib import Path
 
@@ -90,3 +91,10 @@ def test_the_mask_does_not_depend_on_the_chunks(secrets: list[str], chunks: list
     pieces = b"".join(stream.feed(chunk.encode()) for chunk in chunks) + stream.feed(b"", is_last=True)
     assert pieces == StreamMask(encoded).feed("".join(chunks).encode(), is_last=True)
     assert not any(secret in pieces for secret in encoded)
+
+
+@pytest.mark.parametrize("user", ["a", "al", "ann"])
+@pytest.mark.parametrize("password", ["hunter", "hunter2", "hunter22"])
+def test_a_password_is_masked_inside_a_login_in_base64(tmp_path: Path, user: str, password: str) -> None:
+    (file := tmp_path / "secrets.env").write_text(f"PASSWORD={password}")
+    assert "***" in EnvFiles([file]).read().mask(base64.b64encode(f"{user}:{password}\n".encode()).decode())

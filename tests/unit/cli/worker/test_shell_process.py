@@ -217,10 +217,22 @@ async def test_a_command_inherits_no_descriptor_and_gets_sigpipe(account: Accoun
 
 async def test_secrets_are_masked_before_the_output_is_cut(account: Account) -> None:
     chunks: list[bytes] = []
-    command = "yes hunter22 | head -n 40000; printf hunt"
-    end = await run_command(command, account=account, secrets=[b"hunter22"], on_output=chunks.append)
-    assert b"".join(chunks) == b"***\n" * 40_000 + b"hunt"
-    assert b"2" not in end.result() + end.output_tail
+    command = "yes pwZ | head -n 30000; printf pw"
+    end = await run_command(command, account=account, secrets=[b"pwZ"], on_output=chunks.append)
+    assert b"".join(chunks) == b"***\n" * 30_000 + b"pw"
+    assert b"Z" not in end.result() + end.output_tail
+
+
+async def test_only_the_end_of_a_flood_is_masked(account: Account, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The first pause in masking lasts until the output ends. The gap then ends inside a secret.
+    monkeypatch.setattr(shell_process, "_MASKING_PAUSE_FACTOR", 1e12)
+    secret, chunks = "s3cret" * 20, []
+    command = f"yes {secret} | head -n 50000; echo end"
+    end = await run_command(command, account=account, secrets=[secret.encode()], on_output=chunks.append)
+    assert set(b"".join(chunks).split()) == {b"***", b"end"}
+    assert len(b"".join(chunks)) < 50_000
+    assert end.result().startswith(b"[the end of ")
+    assert end.result().endswith(b"***\nend\n")
 
 
 async def test_a_command_that_ignores_sigterm_is_killed(
