@@ -23,7 +23,11 @@ def continue_in_child(app: Worker) -> None:
     """Forks, and returns only in the child, which stops `app` once the parent is stopped or killed.
 
     The parent passes SIGHUP on, and exits with the child's status. No thread may exist yet.
+
+    PID 1 does not fork, and so drains in the foreground: at its exit, the kernel kills all processes of its container.
     """
+    if os.getpid() == 1:
+        return
     read_end, write_end = os.pipe()
     restore_mask = system.block_signals((*system.STOP_SIGNALS, *system.HANGUP_SIGNALS))
     if child := system.fork():

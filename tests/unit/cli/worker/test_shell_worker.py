@@ -12,8 +12,9 @@ import psutil
 import pytest
 
 from raftsched import system
+from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.cli.worker.session_records import SessionRecords
-from raftsched.client import SyncClient
+from raftsched.client import SyncClient, Worker
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 
@@ -80,6 +81,12 @@ def test_a_restart_lets_the_command_finish_in_the_background(host: Host) -> None
     (host.directory / "go").touch()
     host.wait_for(job, "SUCCEEDED")
     until(lambda: not any((host.directory / "sessions").iterdir()), "the worker's end")
+
+
+def test_pid_1_drains_in_the_foreground(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "getpid", lambda: 1)
+    monkeypatch.setattr(system, "fork", lambda: pytest.fail("the exit of PID 1 would kill the child and its commands"))
+    continue_in_child(Worker(["127.0.0.1:1"]))
 
 
 @pytest.mark.soak
