@@ -426,6 +426,14 @@ def give_to(account: Account, path: str) -> None:
     os.chown(path, account.uid, -1)
 
 
+def give_directories_to(account: Account, top: Path) -> None:
+    """Makes the user the owner of a directory and of those below it. Follows no link that an earlier owner has left."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    for _path, _directories, _files, descriptor in os.fwalk(top.resolve()):
+        os.chown(descriptor, account.uid, -1)
+
+
 # Files
 
 

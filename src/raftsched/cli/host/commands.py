@@ -205,6 +205,7 @@ def install(file: IO[bytes], user: str | None, root: Path | None, no_start: bool
             user = user or files.installed_user()
             if (account := system.find_account(user) if user else system.own_account()) is None:
                 raise Failure(f"there is no user {user} on this machine", exit_code=USAGE, advice="give --user")
+            files.check(account)
             grant = _check_token(joined)
             files.write(account)
             if starts:

@@ -8,11 +8,13 @@ from pathlib import Path
 
 from raftsched import system
 from raftsched.cli.host.host_file import PUBLIC, SECRET, HostFile, replacing
-from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 
 NAME = "raftsched-host"
 # Cron has no limit. This one stays within the usual 1,024 file descriptors, of which each command takes two.
 _CONCURRENCY = 250
+_PROGRAM = (sys.executable, "-P", "-m", "raftsched")
 
 _UNIT = """\
 # Written by `raftsched host install`, which overwrites changes. To change a setting, run: systemctl edit {name}
@@ -61,6 +63,16 @@ class Service:
         found = re.search(r"^User=(.+)$", self.unit.read_text(), re.MULTILINE) if self.unit.exists() else None
         return found[1] if found else None
 
+    def check(self, account: system.Account) -> None:
+        """Raises Failure if the worker could not start, so that a restart does not replace a working one."""
+        try:
+            EnvFiles([self.secrets] if self.secrets.exists() else [])
+        except BadEnvFile as error:
+            raise Failure(str(error), exit_code=USAGE, advice="correct the file, and repeat this command") from None
+        if system.own_account().uid == 0 and account.uid != 0 and not _can_run_worker(account):
+            advice = "install the package where that user can read it, and with a Python that the user can run"
+            raise Failure(f"the user {account.name} cannot run {shlex.join(_PROGRAM)}", exit_code=USAGE, advice=advice)
+
     def write(self, account: system.Account) -> None:
         """Writes or replaces all files, except for existing secrets. Raises OSError."""
         for directory in (self.directory, self.unit.parent, self._state):
@@ -75,8 +87,8 @@ class Service:
         if not self.secrets.exists():
             with replacing(self.secrets, SECRET) as write:
                 write(_SECRETS)
-        for path in (self.secrets, self._state):
-            system.give_to(account, str(path))
+        system.give_to(account, str(self.secrets))
+        system.give_directories_to(account, self._state)
         command = " ".join(_unit_word(word).replace("$", "$$") for word in self._command("--drain-in-background"))
         variable = _unit_word(f"RAFTSCHED_TOKEN_FILE={self._token}")
         with replacing(self.unit, PUBLIC) as write:
@@ -90,7 +102,7 @@ class Service:
     def _command(self, *further: str) -> list[str]:
         host = self._host
         return [
-            *(sys.executable, "-P", "-m", "raftsched"),
+            *_PROGRAM,
             *(f"--tls-{part}={path}" for part, path, _ in self._tls_files()),
             *("worker", "--shell", f"--name={host.name}"),
             *(f"--queue={queue}" for queue in host.queues),
@@ -103,6 +115,15 @@ class Service:
         """Returns the name, the path and the text of each part of the TLS credentials."""
         parts = {"authority": self._host.authority, "certificate": self._host.certificate, "key": self._host.key}
         return [(part, self.directory / f"{part}.pem", text) for part, text in parts.items() if text]
+
+
+def _can_run_worker(account: system.Account) -> bool:
+    options = {"cwd": "/", "env": {"HOME": account.home}, **system.switch_to(account)}
+    try:
+        done = subprocess.run([*_PROGRAM, "worker", "--help"], capture_output=True, check=False, **options)
+    except PermissionError:
+        return False
+    return done.returncode == 0
 
 
 def has_systemd() -> bool:

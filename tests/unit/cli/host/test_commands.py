@@ -19,7 +19,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
 from raftsched.cli.setup.directory import ADMIN, ClusterDirectory
 from raftsched.client import SyncClient, TlsFiles, errors
-from raftsched.system import own_account
+from raftsched.system import Account, own_account
 from tests.waiting import DEADLINE_S, until
 
 
@@ -112,6 +112,21 @@ def test_both_commands_can_be_repeated_and_rotate_the_token(site: Site, tmp_path
     installed(file, tmp_path)
     assert "refuses the file's token" in install(old_file, tmp_path).output
     assert (secrets.read_text(), secrets.with_name("token").read_text()) == ("A=b\n", f"{last}\n")
+
+
+def test_an_invalid_secrets_file_stops_the_installation(site: Site, tmp_path: Path) -> None:
+    site.add("db4", file := tmp_path / "db4.host")
+    Path(installed(file, tmp_path)["secrets"]).write_text("A=b\na typo\n")
+    done = install(file, tmp_path)
+    assert (done.exit_code, "secrets.env: line 2" in done.output) == (2, True)
+
+
+@pytest.mark.skipif(own_account().uid != 0, reason="only root can give files away")
+def test_another_user_gets_the_session_records_but_not_the_target_of_a_link(tmp_path: Path) -> None:
+    (record := tmp_path / "var/lib/raftsched-host/sessions/record").mkdir(parents=True)
+    (record / "link").symlink_to(tmp_path)
+    Service(HostFile("db1", ["db1"], ["a:1"], "token"), tmp_path).write(Account("other", 4321, 4321, "/"))
+    assert [path.stat().st_uid for path in (record, record.parent, tmp_path)] == [4321, 4321, 0]
 
 
 @pytest.mark.parametrize(
