@@ -341,13 +341,15 @@ class Model:
         """Records a worker's report. `outcome` is "success", "failure", "permanent failure" or "release"."""
         # Downstreams receive the successes of one-off jobs first.
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
-            one.is_released = outcome == "release" or (outcome == "failure" and one.is_spared)
-            one.failures += outcome.endswith("failure") and not one.is_released
+            # The model's workers make no claims, so each lease of a job that starts at most once has begun.
+            may_retry, may_repeat = outcome in ("failure", "release"), not one.spec.at_most_once
+            one.is_released = may_repeat and (outcome == "release" or (outcome == "failure" and one.is_spared))
+            one.failures += outcome != "success" and not one.is_released
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
             elif one.is_cancel_requested:
                 self._end(one, "CANCELLED")
-            elif one.is_released or (outcome == "failure" and one.failures < one.spec.retry.max_attempts):
+            elif one.is_released or (may_retry and one.failures < one.spec.retry.max_attempts):
                 one.state = "WAITING"
             else:
                 self._end(one, "DEAD_LETTER")

@@ -487,7 +487,7 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
     snooze_class = "raftsched.Waiting" if outcome == "wait" else "raftsched.Shutdown"
     if outcome == "release" and any(one.family.journal for one in executions) and step.rng.random() < 0.5:
         step.text, snooze_class = f"{step.text}, as the handler's own snooze", "raftsched.Snooze"
-        for one in executions:
+        for one in [one for one in executions if not one.spec.at_most_once]:
             world.model.snooze(one)
     command = command_pb2.Command()
     for token, adjacent in groupby(ids if outcome == "success" else (), world.tokens.get):
@@ -506,7 +506,9 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
             failure.error_classes.append(snooze_class)
         else:
             failure.error, failure.permanent = "no such host", outcome == "permanent failure"
-    was_open = {one: outages.is_open(world, one) for one in executions if one.state == "RUNNING"}
+    was_open = {
+        one: outages.is_open(world, one) for one in executions if one.state == "RUNNING" and not one.spec.at_most_once
+    }
     world.node.apply(command)
     if outcome == "failure":
         outages.follow_failures(world, was_open)

@@ -160,6 +160,7 @@ class Specs:
             retention=Retention(max_age=timedelta(seconds=1)) if self._draws("retention") else None,
             **({"tenant": TENANT} if self._draws("limits") else {}),
             **({"concurrency_key": "printer"} if self._draws("limits") else {}),
+            at_most_once=self._draws("at most once"),
             **settings,
         )
 

@@ -92,7 +92,7 @@ def wait(world: World, step: Step, parent: Execution) -> None:
     request = child_pb2.CheckWaitRequest(
         **_lease(world, parent), **drawn._asdict(), timeout=timeout, strict=parent.strict
     )
-    if world.model.refuses_wait(parent, drawn, timeout_ms):
+    if parent.spec.at_most_once or world.model.refuses_wait(parent, drawn, timeout_ms):
         step.text += f", wait {tuple(drawn)} again"
         expect(_call(world, "CheckWait", request), False, RULE)
         return

@@ -46,6 +46,8 @@ _SEARCH_CHANCES = {"searches": 0.8}
 FIRST_SEARCH_SEED = 3_000
 _OUTAGE_CHANCES = {"outages": 0.6, "breakers": 0.7}
 FIRST_OUTAGE_SEED = 4_000
+_AT_MOST_ONCE_CHANCES = {"at most once": 0.9}
+FIRST_AT_MOST_ONCE_SEED = 5_000
 # With an odd seed, ids leap before these steps, as they do at a restore.
 _RESTORED_AT = (12, 40)
 _MOST_RECOVERY_STEPS = 100
@@ -81,6 +83,7 @@ def features_of(seed: int) -> frozenset[str]:
     chances = chances | _KEY_CHANCES if seed >= FIRST_KEY_SEED else chances
     chances = chances | _SEARCH_CHANCES if seed >= FIRST_SEARCH_SEED else chances
     chances = chances | _OUTAGE_CHANCES if seed >= FIRST_OUTAGE_SEED else chances
+    chances = chances | _AT_MOST_ONCE_CHANCES if seed >= FIRST_AT_MOST_ONCE_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
