@@ -324,7 +324,9 @@ class Model:
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
         fresh.is_triggered = execution.is_triggered
         fresh.progress = execution.progress if keep_progress else None
-        self._start(replace(fresh, spec=replace(execution.spec, handler=execution.job.spec.handler), may_begin=False))
+        own, present = execution.spec, execution.job.spec
+        spec = replace(own, handler=present.handler, at_most_once=own.at_most_once or present.at_most_once)
+        self._start(replace(fresh, spec=spec, may_begin=False))
         return True
 
     def discard(self, execution: Execution) -> bool:

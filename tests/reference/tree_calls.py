@@ -113,6 +113,10 @@ def cancel_children(world: World, step: Step, parent: Execution) -> None:
     if spawns := [*parent.family.spawns.items()]:
         key, chosen = step.rng.choice(spawns)
         step.text += f", cancel spawn {chosen.number}"
+        for child in chosen.children:
+            # A spawn of this step may have fired the child, which the model otherwise follows only afterwards.
+            if child in world.model.due() and any(world.client.executions(child.id)):
+                world.model.fire(child)
         request = child_pb2.CancelChildrenRequest(**_lease(world, parent), spawn=chosen.number)
         expect(_call(world, "CancelChildren", request), True, RULE)
         world.model.cancel_children(parent, key)

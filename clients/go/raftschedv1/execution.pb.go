@@ -2853,7 +2853,10 @@ type CancelExecutionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Works like PauseJobRequest.request_id, scoped to the execution.
-	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// Stops waiting for the run of an absent worker that is known to be dead: the execution is cancelled at once, and
+	// frees its overlap policy, keys and limits. Refused for any other execution. Needs cluster level 6. Since 0.6.0.
+	Abandon       bool `protobuf:"varint,3,opt,name=abandon,proto3" json:"abandon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2900,6 +2903,13 @@ func (x *CancelExecutionRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *CancelExecutionRequest) GetAbandon() bool {
+	if x != nil {
+		return x.Abandon
+	}
+	return false
 }
 
 type CancelExecutionResponse struct {
@@ -3766,11 +3776,12 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\voccurrences\x18\x01 \x03(\v2\x18.raftsched.v1.OccurrenceR\voccurrences\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"[\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"u\n" +
 	"\x16CancelExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
+	"\aabandon\x18\x03 \x01(\bR\aabandonB\r\n" +
 	"\v_request_id\"f\n" +
 	"\x17CancelExecutionResponse\x125\n" +
 	"\texecution\x18\x01 \x01(\v2\x17.raftsched.v1.ExecutionR\texecution\x12\x14\n" +

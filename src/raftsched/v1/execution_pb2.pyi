@@ -563,12 +563,14 @@ class ListOccurrencesResponse(_message.Message):
     def __init__(self, occurrences: _Optional[_Iterable[_Union[Occurrence, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class CancelExecutionRequest(_message.Message):
-    __slots__ = ("id", "request_id")
+    __slots__ = ("id", "request_id", "abandon")
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ABANDON_FIELD_NUMBER: _ClassVar[int]
     id: int
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+    abandon: bool
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ..., abandon: bool = ...) -> None: ...
 
 class CancelExecutionResponse(_message.Message):
     __slots__ = ("execution", "index")

@@ -199,7 +199,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "delete_job": ("job.delete", _record_fields()),
     "change_workflow": ("workflow.pause", _workflow),
     "trigger_workflow": ("workflow.trigger", _workflow),
-    "cancel_execution": ("execution.cancel", _record_fields("execution")),
+    "cancel_execution": ("execution.cancel", _record_fields("execution", "abandon")),
     "retry_now": ("execution.retry", _retry),
     "replay_dead_letters": ("dead_letter.replay", _dead_letters),
     "discard_dead_letters": ("dead_letter.discard", _dead_letters),

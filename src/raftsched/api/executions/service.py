@@ -181,8 +181,10 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
     ) -> execution_pb2.CancelExecutionResponse:
         check_id(request.id)
+        if request.abandon:
+            await require_level(levels.AT_MOST_ONCE, self._gate, context, "abandon")
         cancel = command_pb2.Command(
-            cancel_execution=command_pb2.CancelExecution(execution=request.id),
+            cancel_execution=command_pb2.CancelExecution(execution=request.id, abandon=request.abandon),
             once=once(request, "execution", request.id),
         )
         record = await self._cancelling.run(self._cancel(cancel, context))

@@ -76,8 +76,8 @@ def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Expl
         return make_explanation(
             "WORKER_ABSENT",
             f"{summary}, but that worker has been silent since {ctx.at(session.renewed_ms)}",
-            f"bring the worker back; otherwise the run becomes a dead letter on {ctx.ahead(until_ms)}",
-            "queue workers",
+            f"the run becomes a dead letter on {ctx.ahead(until_ms)}; if the worker is dead, abandon the run sooner",
+            f"execution abandon {record.id}",
             until_ms=until_ms,
         )
     if row.cancel_requested:

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from raftsched.cli.bulk.options import connects_in_bulk
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import family_facts
@@ -135,6 +135,28 @@ def cancel(connection: Connection, execution_id: int, request_id: str | None, wa
         click.echo(f"execution {found.id} is cancelled")
     else:
         click.echo(f"execution {found.id} is still running; its worker was asked to stop it")
+
+
+@execution.command("abandon", epilog=EXIT_CODES_HELP)
+@click.argument("execution_id", type=WholeNumber(1))
+@request_id_option
+@connects
+def abandon(connection: Connection, execution_id: int, request_id: str | None) -> None:
+    """Stop waiting for the run of a dead worker.
+
+    A run that starts at most once blocks its job while its worker is absent. This command cancels it at once. Use it
+    only if the worker is dead: otherwise the job's next run may start beside this one. See docs/at-most-once.md.
+
+    \b
+    Examples:
+      raftsched execution abandon 1201
+    """
+    with connection.client() as client:
+        found = client.cancel_execution(execution_id, abandon=True, request_id=request_id)
+    if connection.as_json:
+        print_json(found)
+    else:
+        click.echo(f"execution {found.id} is abandoned, and its outcome stays unknown")
 
 
 def _facts(found: Execution) -> list[tuple[str, Any]]:

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, counted_from, extend, set_time
+from raftsched.client.messages.fields import assign, build, counted_from, extend, set_time
 from raftsched.client.messages.names import key_fields, pages_with_predecessors
 from raftsched.client.transport import request_ids
 from raftsched.client.values import (
@@ -30,13 +30,18 @@ class ExecutionCalls(ClientPart):
         payload = response.payload if response.HasField("payload") else None
         return replace(convert.execution_value(response.execution), payload=payload)
 
-    async def cancel_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
+    async def cancel_execution(
+        self, execution_id: int, *, request_id: str | None = None, abandon: bool = False
+    ) -> Execution:
         """Cancels one execution and returns it.
 
         A running handler is asked to stop, and repeating the call asks again. The execution is CANCELLED once the
         handler has stopped, but succeeds if the handler returns. Raises ExecutionFinished and ExecutionNotFound.
+
+        `abandon` cancels the run of an absent worker at once; see docs/at-most-once.md.
         """
         request = build(execution_pb2.CancelExecutionRequest, id=execution_id, request_id=self._request_id(request_id))
+        assign(request, "abandon", abandon)
         response = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
         return convert.execution_value(response.execution)
 

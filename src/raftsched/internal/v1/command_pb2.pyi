@@ -1155,14 +1155,16 @@ class ResumeJob(_message.Message):
     def __init__(self, job: _Optional[int] = ...) -> None: ...
 
 class CancelExecution(_message.Message):
-    __slots__ = ("execution", "dropped_token", "begun_token")
+    __slots__ = ("execution", "dropped_token", "begun_token", "abandon")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     DROPPED_TOKEN_FIELD_NUMBER: _ClassVar[int]
     BEGUN_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ABANDON_FIELD_NUMBER: _ClassVar[int]
     execution: int
     dropped_token: int
     begun_token: int
-    def __init__(self, execution: _Optional[int] = ..., dropped_token: _Optional[int] = ..., begun_token: _Optional[int] = ...) -> None: ...
+    abandon: bool
+    def __init__(self, execution: _Optional[int] = ..., dropped_token: _Optional[int] = ..., begun_token: _Optional[int] = ..., abandon: bool = ...) -> None: ...
 
 class RetryNow(_message.Message):
     __slots__ = ("execution", "job", "key", "by_name")

@@ -5,15 +5,18 @@ only to other nodes, so RelayCancel carries that question to them through the Ra
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
+from raftsched.model.errors import ExecutionFinished, ExecutionNotFound, InvalidField
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import sessions
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, Done, ExecutionCancelled, LeaseEnded
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.job_keys import holders
 from raftsched.store import keys, rows
+from raftsched.store.jobs import key_holders
 from raftsched.store.records import tombstones
 from raftsched.v1 import worker_pb2
 
@@ -41,6 +44,9 @@ def apply_cancel_execution(
         has_succeeded = tombstones.find(context.writer, tombstones.EXECUTION, command.execution)
         raise (ExecutionFinished if has_succeeded else ExecutionNotFound)(execution=str(command.execution))
     status = execution_row[_STATUS]
+    if command.abandon:
+        _abandon(context, execution_key, execution_row)
+        return ExecutionCancelled(command.execution)
     if status == ExecutionState.CANCELLED:
         return ExecutionCancelled(command.execution)
     if cancelling.has_open_family(context, execution_key):
@@ -67,6 +73,22 @@ def apply_relay_cancel(context: ApplyContext, command: command_pb2.RelayCancel) 
     """Passes the message to the local node through `context.effects`, the entry's notifications. Writes nothing."""
     context.effects.cancels_relayed.append(command)
     return Done()
+
+
+def _abandon(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Ends the lease or the stopping handler that an absent session has for the execution. Raises InvalidField."""
+    row = rows.ExecutionRow.unpack(execution_row)
+    execution, session = keys.unpack_id(execution_key), context.sessions.get(row.session)
+    is_leased = row.status in (ExecutionState.LEASED, ExecutionState.RUNNING)
+    is_held = is_leased or any(one.session == row.session for one in key_holders.handlers_of(context.writer, execution))
+    if not (is_held and session and session.grace_ms):
+        raise InvalidField("applies only to a run whose worker is absent; cancel it instead", field="abandon")
+    if is_leased:
+        if cancelling.has_open_family(context, execution_key):
+            cancelling.cancel_below_execution(context, execution_key)
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_LEASE_LOST)
+    holders.end_handlers_of(context, execution, row.session)
+    sessions.review_absence(context, row.session)
 
 
 def _ask_to_stop(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

@@ -258,6 +258,12 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     context.effects.sessions_ended.append(session)
 
 
+def review_absence(context: ApplyContext, session: int) -> None:
+    """Makes an absent session due, so that the next Tick ends it unless it still has runs within their grace time."""
+    row = context.sessions[session]
+    _write(context, session, row, replace(row, grace_ms=1))
+
+
 def _leases_at_crash(context: ApplyContext, session: int) -> int:
     """Returns how many executions the worker had leased when it crashed; 0 at level 1, which does not track suspects.
 

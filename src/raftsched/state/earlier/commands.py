@@ -196,6 +196,8 @@ def _clear_fire_below(command: Command) -> None:
 
 
 def _clear_start_claims(command: Command) -> None:
+    if command.cancel_execution.abandon:
+        command.cancel_execution.abandon = False
     if command.open_session.claims_starts:
         command.open_session.claims_starts = False
     for renewal in command.renew.sessions:

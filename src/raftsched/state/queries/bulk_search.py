@@ -28,6 +28,7 @@ from raftsched.store.executions.families import Family
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import dormancy, job_table
 from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import bulk_pb2, job_pb2
 
 _WAITING = {
@@ -208,9 +209,12 @@ def _oldest_first(
     a window exceeds the limit or the budget.
     """
     items: dict[int, bytes] = {}
+    gaps = id_gaps.read(view)
     # Each id may have a payload of megabytes.
     width = first_width = 1 if reads_payloads(action) else limit
     while passed < action.newest_id and len(items) < limit and max_cost > 0:
+        # No execution has an id that a restore has skipped, and windows would take thousands of calls to cross them.
+        passed = min(max([passed, *(gap.end for gap in gaps if gap.executions <= passed)]), action.newest_id)
         end = min(passed + width, action.newest_id)
         scan = _window(view, action, passed, end)
         # The ids are scanned in ranges (windows). The first window is read even if that exceeds `max_cost`, so that

@@ -154,6 +154,9 @@ class MixedDay:
                 command_pb2.CancelJob(job=job),
                 command_pb2.DeleteJob(job=job),
                 command_pb2.CancelExecution(execution=self.random.randint(0, self.node.machine.counters.executions)),
+                command_pb2.CancelExecution(
+                    execution=self.blocks[-1].executions[0] if self.blocks else 0, abandon=True
+                ),
             )
         )
 

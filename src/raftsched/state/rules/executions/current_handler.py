@@ -20,7 +20,7 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     """Returns the execution's profile with the job's current handler and queue, and all other settings unchanged.
 
     `takes_payload` says that the execution will run with the job's current payload. From level 3 on it then gets the
-    job's content type too.
+    job's content type too. From level 6 on, it starts at most once if the job now does.
     """
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -29,7 +29,8 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
         takes_payload and context.level >= levels.OWN_PAYLOAD_TYPES and content_type != own.message.content_type
     )
     is_moved = context.level >= levels.HANDLER_ROUTING and (own.handler, own.queue) != (present.handler, present.queue)
-    if not is_moved and not is_retyped:
+    gains_grace = present.at_most_once_grace_ms > 0 and not own.at_most_once_grace_ms
+    if not (is_moved or is_retyped or gains_grace):
         return own
     # In protobuf, a field that is appended overrides the earlier value. All replicas must store the same bytes, so each
     # field is serialized separately: one field has the same encoding in every protobuf version, but a whole message may
@@ -39,6 +40,8 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
         + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
+        + command_pb2.Profile(at_most_once=gains_grace).SerializeToString()
+        + command_pb2.Profile(at_most_once_grace_ms=present.at_most_once_grace_ms * gains_grace).SerializeToString()
     )
     # The sweep that deletes unused profiles must run: the old profile may now be unused, and so will the new one be if
     # the caller rejects the command.

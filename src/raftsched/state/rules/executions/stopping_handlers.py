@@ -26,11 +26,15 @@ def end_leases(context: ApplyContext, leased: ExecutionBatch) -> dict[int, bool]
 
 
 def _count_against_policies(context: ApplyContext, leased: ExecutionBatch) -> None:
-    """Lists the handlers under their jobs, if the policy of the job or of a successor may have to wait for them."""
+    """Lists the handlers under their jobs, if the policy of the job or of a successor may have to wait for them.
+
+    The retry of a run that starts at most once waits too, whatever its policy.
+    """
     limited = {
         packed_job
         for packed_job, job_row in job_table.get_many(context.writer, sorted(set(leased.packed_jobs())))
-        if context.catalog.profile(job_row[rows.JOB_PROFILE]).places(job_row)
+        if (settings := context.catalog.profile(job_row[rows.JOB_PROFILE])).places(job_row)
+        or settings.at_most_once_grace_ms
         or (context.successors and predecessors.successors_of(context.writer, packed_job))
     }
     for execution_key, execution_row in leased.items() if limited else ():

@@ -83,6 +83,11 @@ def end_session(
     return True
 
 
+def end_handlers_of(context: ApplyContext, execution: int, session: int) -> None:
+    found = key_holders.handlers_of(context.writer, execution)
+    _end_handlers(context, [one for one in found if one.session == session])
+
+
 def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> None:
     context.accounts.settle_stopped(stopped, context.now_ms)
     for one in stopped:

@@ -11,9 +11,11 @@ from raftsched.model.limits import HOUR_MS, MINUTE_MS, STOP_WAIT_MAX_MS
 from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, SHUTDOWN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.results import KeyClaimed, Leased, LeaseEnded, Renewed
+from raftsched.store import keys
 from raftsched.store.executions import shared_attempts
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.unit.state.support.machines import QUEUE, START_MS, Node, minute, minutely
+from tests.unit.state.support.updates import update
 
 TTL_MS = 10_000
 
@@ -206,6 +208,46 @@ def test_a_snooze_after_the_claim_is_a_failed_attempt(node: Node, is_claimed: bo
     assert states(node, [execution]) == [expected]
     assert node.execution(execution).error.endswith("again: the worker was shut down") == is_claimed
     node.check()
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_abandoning_an_absent_workers_run_frees_its_job_at_once(node: Node, is_replaced: bool) -> None:
+    overlap = job_pb2.OVERLAP_POLICY_REPLACE if is_replaced else job_pb2.OVERLAP_POLICY_QUEUE
+    _, session, leased = lease_a_tick(node, overlap=overlap)
+    abandon = command_pb2.CancelExecution(execution=leased.executions[0], abandon=True)
+    node.do(start_claim(leased.token, leased.executions[0]))
+    node.refused(InvalidField, abandon)
+    tick_at(node, minute(2))
+    node.fire()
+    other = node.open_session()
+    assert not node.lease(other).executions
+    node.do(abandon)
+    node.tick()
+    assert (states(node, leased.executions), node.effects.sessions_ended) == (["CANCELLED"], [session])
+    assert len(node.lease(other).executions) == 1
+    node.refused(InvalidField, abandon)
+
+
+def test_the_retry_of_a_one_off_waits_for_its_timed_out_handler(node: Node) -> None:
+    session, token, execution = begin(node)
+    node.do(command_pb2.Fail(failures=[command_pb2.FailedExecution(token=token, execution=execution, still_runs=True)]))
+    node.advance(2_000)
+    node.fire()
+    assert not node.lease(session).executions
+    node.release(token, [execution])
+    node.fire()
+    assert list(node.lease(session).attempts) == [2]
+
+
+def test_a_replay_starts_at_most_once_if_its_job_does_by_now(node: Node) -> None:
+    (job,) = node.create(ticks_ms=minutely(9), max_attempts=1)
+    node.now_ms = minute(1)
+    node.fire()
+    leased = node.lease(node.open_session())
+    node.fail(leased.token, leased.executions)
+    node.do(update(node, job, at_most_once=True))
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(leased.executions[0])))
+    assert node.machine.profile(node.executions_of(job)[0].profile).at_most_once
 
 
 def test_a_wait_is_refused(node: Node) -> None:
