@@ -1,10 +1,12 @@
-"""Health, `why`, the worker list and the metrics name an ejected worker."""
+"""Health, `why`, the worker list and the metrics name an absent or an ejected worker."""
 
 from datetime import timedelta
 
+import pytest
+
 from raftsched.api.metrics import job_families
-from raftsched.client import HealthProblem, JobSpec, RetryPolicy
-from raftsched.internal.v1.command_pb2 import Command, LeaseMany, LeaseShare, OpenSession
+from raftsched.client import HealthProblem, InvalidField, JobSpec, RetryPolicy
+from raftsched.internal.v1.command_pb2 import Command, LeaseMany, LeaseShare, OpenSession, Tick
 from raftsched.state.results import Leased, LeasedMany, SessionOpened
 from tests.unit.api.explain.support import checked, why
 from tests.unit.api.harness import Harness
@@ -23,6 +25,24 @@ def probe(harness: Harness, session: int) -> Leased:
     harness.advance(seconds=5)
     lease = LeaseMany(queues=["default"], shares=[LeaseShare(session=session, limit=1, probe="mail")])
     return harness.core.apply_as(LeasedMany, Command(lease_many=lease)).leases[0]
+
+
+async def test_an_absent_worker_is_named_until_its_run_is_abandoned(harness: Harness) -> None:
+    core, client = harness.core, harness.client
+    job = await client.create("fax", at_most_once=True)
+    core.fire()
+    (execution,) = core.lease(connect(harness, "db1")).executions
+    with pytest.raises(InvalidField, match="absent"):
+        await client.cancel_execution(execution, abandon=True)
+    harness.advance(seconds=601)
+    core.apply(Command(tick=Tick(limit=10)))
+    assert [(one.kind, one.worker) for one in await problems(harness)] == [("WORKER_ABSENT", "db1")]
+    assert [one.absent_since is not None async for one in client.workers(linearizable=True)] == [True]
+    assert (await why(harness, job.id, "WORKER_ABSENT", "db1")).command == f"raftsched execution abandon {execution}"
+
+    assert (await client.cancel_execution(execution, abandon=True)).state == "CANCELLED"
+    core.apply(Command(tick=Tick(limit=10)))
+    assert not await problems(harness)
 
 
 async def test_an_ejected_worker_is_named_in_place_of_the_handler_until_it_recovers(harness: Harness) -> None:
