@@ -22,6 +22,15 @@ _ASSIGNMENT = re.compile(
 _DISTINCT_LENGTH = 6
 # A shell worker cuts long output at any byte, which may be within a secret.
 _CUT_WORD = re.compile(r"(?<=the end of its output:\n)\S+")
+# Matches a terminal's colour and cursor sequences, control characters other than tab and newline, and the characters
+# that reorder text.
+_CONTROLS = re.compile(r"\x1b\[[0-?]*+[ -/]*+[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+
+
+def plain(text: str) -> str:
+    """Returns the text without a terminal's colours and other controls."""
+    # A progress bar overwrites its line after a carriage return.
+    return _CONTROLS.sub("", re.sub("\r\n?", "\n", text))
 
 
 class Redactor:
@@ -31,6 +40,8 @@ class Redactor:
         self._secrets = set(_secrets_of(payload))
 
     def mask(self, text: str) -> str:
+        # A colour may split a secret or its name, which a message would show joined again.
+        text = plain(text)
         secrets = self._secrets.union(_secrets_in(text))
         if secrets:
             text = _CUT_WORD.sub("…", text, count=1)
@@ -77,5 +88,5 @@ def _secrets_in(text: str) -> Iterator[str]:
 
 def _spellings(secret: str) -> Iterator[str]:
     """Yields each line of the secret, as it is and as URLs and JSON write it."""
-    for line in filter(None, map(str.strip, secret.splitlines())):
+    for line in filter(None, map(str.strip, plain(secret).splitlines())):
         yield from (line, unquote(line), quote(line, safe="", errors="replace"), json.dumps(line)[1:-1])

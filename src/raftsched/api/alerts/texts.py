@@ -3,6 +3,7 @@
 import re
 
 from raftsched.api.alerts.details import Details
+from raftsched.api.alerts.redaction import plain
 from raftsched.model import alerts
 from raftsched.v1.alert_pb2 import AlertDelivery
 
@@ -11,9 +12,6 @@ _CAUSE_LENGTH = 200
 _OUTPUT_LINES = 10
 _OUTPUT_LENGTH = 700
 _SUBJECT_CAUSE_LENGTH = 120
-# Matches a terminal's colour and cursor sequences, control characters other than tab and newline, and the characters
-# that reorder text.
-_CONTROLS = re.compile(r"\x1b\[[0-?]*+[ -/]*+[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 # Chats have no common way to escape text. So the signs that begin a mention, a link or code are replaced by similar
 # ones, or are followed by a zero-width space. An address such as root@db1 mentions nobody, and stays as it is.
 _MARKUP = (
@@ -28,11 +26,11 @@ class Texts:
     """The texts of one message."""
 
     def __init__(self, cluster_id: str, delivery: AlertDelivery, details: Details) -> None:
-        self.headline = " ".join(_plain(_headline(cluster_id, delivery, details)).split())
+        self.headline = " ".join(plain(_headline(cluster_id, delivery, details)).split())
         self._cause, self._lines = "", list[str]()
         if delivery.type == alerts.RAISED:
-            self._cause = _start(_plain(details.cause), _CAUSE_LENGTH)
-            lines = [line.rstrip() for line in _plain(details.output).splitlines() if line.strip()]
+            self._cause = _start(plain(details.cause), _CAUSE_LENGTH)
+            lines = [line.rstrip() for line in plain(details.output).splitlines() if line.strip()]
             self._lines = _end("\n".join(lines[-_OUTPUT_LINES:]), _OUTPUT_LENGTH).splitlines()
 
     @property
@@ -60,11 +58,6 @@ def _headline(cluster_id: str, delivery: AlertDelivery, details: Details) -> str
     if details.worker:
         return f"{headline} Worker {details.worker}, queue {alert.queue}."
     return f"{headline} Queue {alert.queue}."
-
-
-def _plain(text: str) -> str:
-    # A progress bar overwrites its line after a carriage return.
-    return _CONTROLS.sub("", text.replace("\r", "\n"))
 
 
 def _inert(text: str) -> str:
