@@ -18,6 +18,10 @@ _ASSIGNMENT = re.compile(
     r"""(?<![\w-])(?:(?P<option>--[\w-]{1,100}+)[ \t]++|(?P<name>[\w-]{1,100}+)(?:=|["'][ \t]*+:[ \t]*+))"""
     r"""(?=(?P<value>"[^"\n]{1,500}+"|'[^'\n]{1,500}+'|[^\s"'&;,|$`-][^\s"'&;,|]{0,500}+))"""
 )
+# Matches a whole line of YAML or INI. A value of several words needs quotes, since "token: not found" is a message.
+_SETTING = re.compile(
+    r"""^[ \t+-]*+([\w.-]{1,100}+)[ \t]*+[:=][ \t]*+("[^"\n]++"|'[^'\n]++'|[^\s"'$`]\S*+)[ \t]*+$""", re.MULTILINE
+)
 # A shorter secret is masked only as a whole word, because it may be a part of many others.
 _DISTINCT_LENGTH = 6
 # A shell worker cuts long output at any byte, which may be within a secret.
@@ -79,6 +83,7 @@ def _secrets_in(text: str) -> Iterator[str]:
     for found in _ASSIGNMENT.finditer(text):
         if is_secret(found["option"] or found["name"], value := found["value"].strip("\"'")):
             yield value
+    yield from (value.strip("\"'") for name, value in _SETTING.findall(text) if is_secret(name, value))
     for _, form in FORMS:
         for word in form.findall(text):
             # A quote within the word either belongs to it, or ends a command that is itself in quotes.

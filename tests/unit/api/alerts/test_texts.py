@@ -84,6 +84,8 @@ async def test_a_skipped_run_names_its_queue(core: LocalCore, client: Client, re
         ({}, "DB_\x1b[01;31m\x1b[KPASSWORD\x1b[m\x1b[K=hunter2", "DB_PASSWORD=***"),
         ({}, '\x1b[34;1m"token"\x1b[0m: \x1b[0;32m"hunter2"\x1b[0m', '"token": "***"'),
         ({"env": {"PASSWORD": "hunter2"}}, "hun\x1b[1mter\x1b[m2 h\0u\0n\0t\0e\0r\x002", "*** ***"),
+        ({}, "db:\n  password: hunter2\r\nSecret = 'a b'", "db:\n  password: ***\nSecret = '***'"),
+        ({}, "token: not found\npassword_file: pw.txt\nauth = off", None),
         ({}, "> Authorization: Basic YW5uOnNlc2FtZQ==", "> Authorization: Basic ***"),
         ({"env": {"PGPASSFILE": "/etc/pgpass", "USE_TOKEN": "1"}}, "/etc/pgpass: status 1", None),
         ({"command": "pg_dump --no-password shop"}, "shop: password authentication failed at http://db:80/a@b", None),
