@@ -18,6 +18,7 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import accumulate
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
 
@@ -52,6 +53,14 @@ _FORMS = (
 )
 # A setting's earlier values stay masked after a rotation, up to this number of values.
 _VALUES_PER_SETTING = 8
+# A terminal's colour code, as `grep --color` and `tput` write it, and the beginning of one at the end of a text.
+_COLOUR = re.compile(rb"(\x1b\[[0-9;:]{0,61}[mK]|\x1b\(B)")
+_UNFINISHED_COLOUR = re.compile(rb"\x1b(?:\[[0-9;:]{0,61}|\()?\Z")
+_LONGEST_COLOUR = 64
+# Beyond this number, colour codes are returned ahead of the text that is held back, which bounds the memory.
+_MOST_HELD_COLOURS = 10_000
+# The beginning of a secret at the end of a stream is masked from this length on. A shorter one may well be chance.
+_TELLING_PREFIX = 6
 
 
 class _Spelling(NamedTuple):
@@ -149,38 +158,72 @@ def _in_base64(secret: bytes) -> Iterator[bytes]:
 class StreamMask:
     """Masks secrets in bytes that arrive in chunks. The result does not depend on where the chunks end.
 
-    Invariant: `_held` is the longest end of the input that may yet become a secret. Its first `_covered` bytes belong
-    to an earlier secret, whose mask has been returned, or are skipped.
+    Secrets are searched in the text without its colour codes. The codes are kept; those inside a secret follow its
+    mask. If the stream ends in the middle of a secret, that part is masked too.
+
+    Invariant: `_held` is the longest end of the text that may yet become a secret. Its first `_covered` bytes belong
+    to an earlier secret, whose mask has been returned, or are skipped. `_colours` has the codes that have not been
+    returned, in order, with their positions in `_held`. `_unfinished` follows both, and may yet become a code.
     """
 
     def __init__(self, secrets: Iterable[bytes]) -> None:
-        self._secrets = [secret for secret in secrets if secret]
-        self._held = b""
+        self._secrets = [plain for secret in secrets if (plain := _COLOUR.sub(b"", secret))]
+        self._held = self._unfinished = b""
+        self._colours: deque[tuple[int, bytes]] = deque()
         self._covered = 0
         self.longest = max(map(len, self._secrets), default=0)
 
     def skip(self) -> int:
         """Prepares for a gap in the input. Returns how many bytes around the gap are left out too.
 
-        Those are the held bytes and the next `longest` ones, which may be parts of a secret.
+        Those are the held bytes and the next ones, which may be the rest of a colour code and of a secret.
         """
-        left_out = len(self._held) + self.longest
-        self._held, self._covered = b"", self.longest
-        return left_out
+        held = len(self._held) + len(self._unfinished) + sum(len(code) for _, code in self._colours)
+        self._held = self._unfinished = b""
+        self._colours.clear()
+        self._covered = self.longest + _LONGEST_COLOUR if self._secrets else 0
+        return held + self._covered
 
     def feed(self, chunk: bytes, *, is_last: bool = False) -> bytes:
         """Returns the next part of the masked stream."""
-        data = self._held + chunk
-        cut = min((_start_of_unfinished(secret, data) for secret in self._secrets if not is_last), default=len(data))
-        spans = sorted(span for secret in self._secrets for span in _occurrences(secret, data) if span[0] < cut)
+        if not self._secrets:
+            return chunk
+        data = self._held + self._take_colours(chunk)
+        unfinished = min(_start_of_unfinished(secret, data) for secret in self._secrets)
+        cut = len(data) if is_last else unfinished
+        spans = [span for secret in self._secrets for span in _occurrences(secret, data) if span[0] < cut]
+        if is_last and len(data) - unfinished >= _TELLING_PREFIX:
+            spans.append((unfinished, len(data)))
         pieces: list[bytes] = []
         position = self._covered
-        for start, end in spans:
+        for start, end in sorted(spans):
             if start >= position:
-                pieces += data[position:start], MASK.encode()
+                pieces += *self._coloured(data, position, start), MASK.encode()
             position = max(position, end)
+        pieces += self._coloured(data, position, cut)
+        while len(self._colours) > _MOST_HELD_COLOURS:
+            pieces.append(self._colours.popleft()[1])
         self._held, self._covered = data[cut:], max(position - cut, 0)
-        return b"".join((*pieces, data[position:cut]))
+        self._colours = deque((place - cut, code) for place, code in self._colours)
+        return b"".join(pieces) + (self._unfinished if is_last else b"")
+
+    def _take_colours(self, chunk: bytes) -> bytes:
+        """Moves the chunk's colour codes to `_colours` and `_unfinished`, and returns its text."""
+        data = self._unfinished + chunk
+        unfinished = _UNFINISHED_COLOUR.search(data, max(len(data) - _LONGEST_COLOUR, 0))
+        self._unfinished = unfinished[0] if unfinished else b""
+        parts = _COLOUR.split(data.removesuffix(self._unfinished))
+        places = (len(self._held) + length for length in accumulate(map(len, parts[:-1:2])))
+        self._colours.extend(zip(places, parts[1::2], strict=True))
+        return b"".join(parts[::2])
+
+    def _coloured(self, data: bytes, start: int, end: int) -> Iterator[bytes]:
+        """Yields `data[start:end]`, with all colour codes up to `end`, which it removes from `_colours`."""
+        while self._colours and self._colours[0][0] <= end:
+            place, code = self._colours.popleft()
+            yield data[start:place] + code
+            start = max(start, place)
+        yield data[start:end]
 
 
 def _occurrences(secret: bytes, data: bytes) -> Iterator[tuple[int, int]]:

@@ -93,6 +93,24 @@ def test_the_mask_does_not_depend_on_the_chunks(secrets: list[str], chunks: list
     assert not any(secret in pieces for secret in encoded)
 
 
+@pytest.mark.parametrize(
+    ("output", "masked"),
+    [
+        (b"a=hun\x1b[01;31m\x1b[Kter\x1b[m\x1b[K2-xyz\n", b"a=***\x1b[01;31m\x1b[K\x1b[m\x1b[K\n"),
+        (b"\x1b[1ma=hunter\x1b(B\x1b[m2-xyz.", b"\x1b[1ma=***\x1b(B\x1b[m."),
+        (b"\x1b[1mhunt\x1b[ming\x1b[", None),
+        (b"a=hunter2-", b"a=***"),
+        (b"a=hun\x1b[1mter\x1b[0", b"a=***\x1b[1m\x1b[0"),
+        (b"a hunt", None),
+    ],
+)
+def test_a_secret_is_masked_despite_colours_or_an_early_end(output: bytes, masked: bytes | None) -> None:
+    for size in range(1, len(output) + 1):
+        stream = StreamMask([b"hunter2-xyz"])
+        pieces = b"".join(stream.feed(output[start : start + size]) for start in range(0, len(output), size))
+        assert pieces + stream.feed(b"", is_last=True) == (masked or output)
+
+
 @pytest.mark.parametrize("user", ["a", "al", "ann"])
 @pytest.mark.parametrize("password", ["hunter", "hunter2", "hunter22"])
 def test_a_password_is_masked_inside_a_login_in_base64(tmp_path: Path, user: str, password: str) -> None:
