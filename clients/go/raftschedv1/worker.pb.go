@@ -84,6 +84,64 @@ func (UpstreamState) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{0}
 }
 
+// What a Note's output stands for.
+type OutputKind int32
+
+const (
+	// The note of a worker or a lease without LeaseBatch.keeps_long_output. Its `output` is cut to the last 8 KiB.
+	OutputKind_OUTPUT_KIND_UNSPECIFIED OutputKind = 0
+	// The attempt has ended, or was stopped.
+	OutputKind_OUTPUT_KIND_FINAL OutputKind = 1
+	// The recent output of a running attempt, in case its worker dies. It replaces only a checkpoint of less output,
+	// and is ignored once the lease has ended.
+	OutputKind_OUTPUT_KIND_CHECKPOINT OutputKind = 2
+	// The attempt has ended, and its output is not to be kept: its checkpoint is removed.
+	OutputKind_OUTPUT_KIND_DISCARD OutputKind = 3
+)
+
+// Enum value maps for OutputKind.
+var (
+	OutputKind_name = map[int32]string{
+		0: "OUTPUT_KIND_UNSPECIFIED",
+		1: "OUTPUT_KIND_FINAL",
+		2: "OUTPUT_KIND_CHECKPOINT",
+		3: "OUTPUT_KIND_DISCARD",
+	}
+	OutputKind_value = map[string]int32{
+		"OUTPUT_KIND_UNSPECIFIED": 0,
+		"OUTPUT_KIND_FINAL":       1,
+		"OUTPUT_KIND_CHECKPOINT":  2,
+		"OUTPUT_KIND_DISCARD":     3,
+	}
+)
+
+func (x OutputKind) Enum() *OutputKind {
+	p := new(OutputKind)
+	*p = x
+	return p
+}
+
+func (x OutputKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OutputKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_worker_proto_enumTypes[1].Descriptor()
+}
+
+func (OutputKind) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_worker_proto_enumTypes[1]
+}
+
+func (x OutputKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OutputKind.Descriptor instead.
+func (OutputKind) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{1}
+}
+
 type CancelReason int32
 
 const (
@@ -128,11 +186,11 @@ func (x CancelReason) String() string {
 }
 
 func (CancelReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_worker_proto_enumTypes[1].Descriptor()
+	return file_raftsched_v1_worker_proto_enumTypes[2].Descriptor()
 }
 
 func (CancelReason) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_worker_proto_enumTypes[1]
+	return &file_raftsched_v1_worker_proto_enumTypes[2]
 }
 
 func (x CancelReason) Number() protoreflect.EnumNumber {
@@ -141,7 +199,7 @@ func (x CancelReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CancelReason.Descriptor instead.
 func (CancelReason) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{2}
 }
 
 type WorkerMessage struct {
@@ -161,6 +219,7 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Exchange
 	//	*WorkerMessage_Fragment
 	//	*WorkerMessage_FragmentReceipt
+	//	*WorkerMessage_OutputChunk
 	Message       isWorkerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -320,6 +379,15 @@ func (x *WorkerMessage) GetFragmentReceipt() *FragmentReceipt {
 	return nil
 }
 
+func (x *WorkerMessage) GetOutputChunk() *OutputChunk {
+	if x != nil {
+		if x, ok := x.Message.(*WorkerMessage_OutputChunk); ok {
+			return x.OutputChunk
+		}
+	}
+	return nil
+}
+
 type isWorkerMessage_Message interface {
 	isWorkerMessage_Message()
 }
@@ -382,6 +450,11 @@ type WorkerMessage_FragmentReceipt struct {
 	FragmentReceipt *FragmentReceipt `protobuf:"bytes,13,opt,name=fragment_receipt,json=fragmentReceipt,proto3,oneof"`
 }
 
+type WorkerMessage_OutputChunk struct {
+	// Responds to an OutputRequest. Since 0.6.0.
+	OutputChunk *OutputChunk `protobuf:"bytes,14,opt,name=output_chunk,json=outputChunk,proto3,oneof"`
+}
+
 func (*WorkerMessage_Hello) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Credit) isWorkerMessage_Message() {}
@@ -408,6 +481,8 @@ func (*WorkerMessage_Fragment) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_FragmentReceipt) isWorkerMessage_Message() {}
 
+func (*WorkerMessage_OutputChunk) isWorkerMessage_Message() {}
+
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -422,6 +497,7 @@ type ServerMessage struct {
 	//	*ServerMessage_Exchange
 	//	*ServerMessage_Fragment
 	//	*ServerMessage_FragmentReceipt
+	//	*ServerMessage_OutputRequest
 	Message       isServerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -554,6 +630,15 @@ func (x *ServerMessage) GetFragmentReceipt() *FragmentReceipt {
 	return nil
 }
 
+func (x *ServerMessage) GetOutputRequest() *OutputRequest {
+	if x != nil {
+		if x, ok := x.Message.(*ServerMessage_OutputRequest); ok {
+			return x.OutputRequest
+		}
+	}
+	return nil
+}
+
 type isServerMessage_Message interface {
 	isServerMessage_Message()
 }
@@ -604,6 +689,11 @@ type ServerMessage_FragmentReceipt struct {
 	FragmentReceipt *FragmentReceipt `protobuf:"bytes,10,opt,name=fragment_receipt,json=fragmentReceipt,proto3,oneof"`
 }
 
+type ServerMessage_OutputRequest struct {
+	// Only after a Hello with `serves_output`. Since 0.6.0.
+	OutputRequest *OutputRequest `protobuf:"bytes,11,opt,name=output_request,json=outputRequest,proto3,oneof"`
+}
+
 func (*ServerMessage_Welcome) isServerMessage_Message() {}
 
 func (*ServerMessage_LeaseBatch) isServerMessage_Message() {}
@@ -623,6 +713,8 @@ func (*ServerMessage_Exchange) isServerMessage_Message() {}
 func (*ServerMessage_Fragment) isServerMessage_Message() {}
 
 func (*ServerMessage_FragmentReceipt) isServerMessage_Message() {}
+
+func (*ServerMessage_OutputRequest) isServerMessage_Message() {}
 
 // The next bytes of a serialized ServerMessage with a LeaseBatch, or of a serialized WorkerMessage with an Ack. Each
 // direction of a stream has one fragment in flight, so that heartbeats and their responses wait only briefly.
@@ -866,7 +958,9 @@ type Hello struct {
 	SlotPool *SlotPool `protobuf:"bytes,20,opt,name=slot_pool,json=slotPool,proto3" json:"slot_pool,omitempty"`
 	// True if the worker claims the start of each execution whose JobKind has `at_most_once_grace_ms`. Otherwise the
 	// cluster must assume that such an execution has begun as soon as it is leased. Since 0.6.0.
-	ClaimsStarts  bool `protobuf:"varint,21,opt,name=claims_starts,json=claimsStarts,proto3" json:"claims_starts,omitempty"`
+	ClaimsStarts bool `protobuf:"varint,21,opt,name=claims_starts,json=claimsStarts,proto3" json:"claims_starts,omitempty"`
+	// True if the worker responds to OutputRequest. Since 0.6.0.
+	ServesOutput  bool `protobuf:"varint,22,opt,name=serves_output,json=servesOutput,proto3" json:"serves_output,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +1068,13 @@ func (x *Hello) GetSlotPool() *SlotPool {
 func (x *Hello) GetClaimsStarts() bool {
 	if x != nil {
 		return x.ClaimsStarts
+	}
+	return false
+}
+
+func (x *Hello) GetServesOutput() bool {
+	if x != nil {
+		return x.ServesOutput
 	}
 	return false
 }
@@ -1276,9 +1377,12 @@ type LeaseBatch struct {
 	// True if a result may have 4 MiB, as from cluster level 5 on. Otherwise the limit is 64 KiB. Since 0.5.0.
 	AllowsLargeResults bool `protobuf:"varint,17,opt,name=allows_large_results,json=allowsLargeResults,proto3" json:"allows_large_results,omitempty"`
 	// True if the batch has used Credit.pool_total. Since 0.6.0.
-	IsPooled      bool `protobuf:"varint,20,opt,name=is_pooled,json=isPooled,proto3" json:"is_pooled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IsPooled bool `protobuf:"varint,20,opt,name=is_pooled,json=isPooled,proto3" json:"is_pooled,omitempty"`
+	// True if the cluster stores all fields of a Note, and up to 1 MiB of output, as from cluster level 6 on. Otherwise
+	// send only `output`, and no checkpoints. Since 0.6.0.
+	KeepsLongOutput bool `protobuf:"varint,21,opt,name=keeps_long_output,json=keepsLongOutput,proto3" json:"keeps_long_output,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1433,6 +1537,13 @@ func (x *LeaseBatch) GetAllowsLargeResults() bool {
 func (x *LeaseBatch) GetIsPooled() bool {
 	if x != nil {
 		return x.IsPooled
+	}
+	return false
+}
+
+func (x *LeaseBatch) GetKeepsLongOutput() bool {
+	if x != nil {
+		return x.KeepsLongOutput
 	}
 	return false
 }
@@ -2394,7 +2505,14 @@ type Note struct {
 	Output string `protobuf:"bytes,3,opt,name=output,proto3" json:"output,omitempty"`
 	// Accepted only while the lease is valid. Send at most one report per second for an execution, and send the final
 	// report together with the outcome.
-	Progress      *ProgressReport `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *ProgressReport `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The further fields need LeaseBatch.keeps_long_output. Since 0.6.0.
+	//
+	// The attempt's whole output is `output_head`, then `omitted_bytes` that the worker has dropped, then `output`. The
+	// two texts may have 1 MiB together; the node cuts more out of their middle.
+	OutputHead    string     `protobuf:"bytes,5,opt,name=output_head,json=outputHead,proto3" json:"output_head,omitempty"`
+	OmittedBytes  uint64     `protobuf:"varint,6,opt,name=omitted_bytes,json=omittedBytes,proto3" json:"omitted_bytes,omitempty"`
+	OutputKind    OutputKind `protobuf:"varint,7,opt,name=output_kind,json=outputKind,proto3,enum=raftsched.v1.OutputKind" json:"output_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2457,6 +2575,207 @@ func (x *Note) GetProgress() *ProgressReport {
 	return nil
 }
 
+func (x *Note) GetOutputHead() string {
+	if x != nil {
+		return x.OutputHead
+	}
+	return ""
+}
+
+func (x *Note) GetOmittedBytes() uint64 {
+	if x != nil {
+		return x.OmittedBytes
+	}
+	return 0
+}
+
+func (x *Note) GetOutputKind() OutputKind {
+	if x != nil {
+		return x.OutputKind
+	}
+	return OutputKind_OUTPUT_KIND_UNSPECIFIED
+}
+
+// Asks for an attempt's output, because somebody is watching it. The node asks again for more. Since 0.6.0.
+type OutputRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The OutputChunk repeats this number.
+	Request     uint64 `protobuf:"varint,1,opt,name=request,proto3" json:"request,omitempty"`
+	Token       uint64 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	ExecutionId uint64 `protobuf:"fixed64,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// The number of bytes of the output that the viewer has passed.
+	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	// 1 KiB to 64 KiB.
+	MaxBytes uint32 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// If true, `offset` is ignored, and the worker sends the last `max_bytes`.
+	FromEnd       bool `protobuf:"varint,6,opt,name=from_end,json=fromEnd,proto3" json:"from_end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutputRequest) Reset() {
+	*x = OutputRequest{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutputRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutputRequest) ProtoMessage() {}
+
+func (x *OutputRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutputRequest.ProtoReflect.Descriptor instead.
+func (*OutputRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *OutputRequest) GetRequest() uint64 {
+	if x != nil {
+		return x.Request
+	}
+	return 0
+}
+
+func (x *OutputRequest) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *OutputRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *OutputRequest) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *OutputRequest) GetMaxBytes() uint32 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *OutputRequest) GetFromEnd() bool {
+	if x != nil {
+		return x.FromEnd
+	}
+	return false
+}
+
+// A part of an attempt's output. Offsets count the bytes of its UTF-8 text, after secrets have been masked.
+type OutputChunk struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Request uint64                 `protobuf:"varint,1,opt,name=request,proto3" json:"request,omitempty"`
+	// False if the worker has no output of this attempt: its handler has not begun, has written nothing, or has ended
+	// too long ago. The other fields are then unset.
+	IsKnown bool `protobuf:"varint,2,opt,name=is_known,json=isKnown,proto3" json:"is_known,omitempty"`
+	// Where `text` begins. It is above the requested offset if the worker has dropped the bytes between.
+	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Whole characters, without a gap among them. Empty if there is nothing new.
+	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	// The length of the whole output so far.
+	Size uint64 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
+	// True once the handler has ended, so that `size` is final.
+	HasEnded      bool `protobuf:"varint,6,opt,name=has_ended,json=hasEnded,proto3" json:"has_ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutputChunk) Reset() {
+	*x = OutputChunk{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutputChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutputChunk) ProtoMessage() {}
+
+func (x *OutputChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutputChunk.ProtoReflect.Descriptor instead.
+func (*OutputChunk) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *OutputChunk) GetRequest() uint64 {
+	if x != nil {
+		return x.Request
+	}
+	return 0
+}
+
+func (x *OutputChunk) GetIsKnown() bool {
+	if x != nil {
+		return x.IsKnown
+	}
+	return false
+}
+
+func (x *OutputChunk) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *OutputChunk) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *OutputChunk) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *OutputChunk) GetHasEnded() bool {
+	if x != nil {
+		return x.HasEnded
+	}
+	return false
+}
+
 type ProgressReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON of up to 4 KiB: a count, a cursor, or any other value that describes the handler's progress.
@@ -2474,7 +2793,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2805,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2818,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -2549,7 +2868,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +2880,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +2893,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -2623,7 +2942,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2954,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2967,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -2698,7 +3017,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +3029,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +3042,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -2749,7 +3068,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +3080,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +3093,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -2797,7 +3116,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +3128,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +3141,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -2840,7 +3159,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +3171,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +3184,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{33}
 }
 
 type SessionLost struct {
@@ -2877,7 +3196,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +3208,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +3221,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -2916,7 +3235,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xce\x05\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\x8e\x06\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -2931,8 +3250,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	" \x01(\v2\x15.raftsched.v1.ReceiptH\x00R\areceipt\x12:\n" +
 	"\bexchange\x18\v \x01(\v2\x1c.raftsched.v1.WorkerExchangeH\x00R\bexchange\x124\n" +
 	"\bfragment\x18\f \x01(\v2\x16.raftsched.v1.FragmentH\x00R\bfragment\x12J\n" +
-	"\x10fragment_receipt\x18\r \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceiptB\t\n" +
-	"\amessage\"\xe5\x04\n" +
+	"\x10fragment_receipt\x18\r \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceipt\x12>\n" +
+	"\foutput_chunk\x18\x0e \x01(\v2\x19.raftsched.v1.OutputChunkH\x00R\voutputChunkB\t\n" +
+	"\amessage\"\xab\x05\n" +
 	"\rServerMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.raftsched.v1.WelcomeH\x00R\awelcome\x12;\n" +
 	"\vlease_batch\x18\x02 \x01(\v2\x18.raftsched.v1.LeaseBatchH\x00R\n" +
@@ -2945,7 +3265,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bexchange\x18\b \x01(\v2\x1a.raftsched.v1.NodeExchangeH\x00R\bexchange\x124\n" +
 	"\bfragment\x18\t \x01(\v2\x16.raftsched.v1.FragmentH\x00R\bfragment\x12J\n" +
 	"\x10fragment_receipt\x18\n" +
-	" \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceiptB\t\n" +
+	" \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceipt\x12D\n" +
+	"\x0eoutput_request\x18\v \x01(\v2\x1b.raftsched.v1.OutputRequestH\x00R\routputRequestB\t\n" +
 	"\amessage\"]\n" +
 	"\bFragment\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12'\n" +
@@ -2959,7 +3280,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\x91\x03\n" +
+	"intervalMs\"\xb6\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -2972,7 +3293,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x16accepts_large_payloads\x18\b \x01(\bR\x14acceptsLargePayloads\x12%\n" +
 	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\x123\n" +
 	"\tslot_pool\x18\x14 \x01(\v2\x16.raftsched.v1.SlotPoolR\bslotPool\x12#\n" +
-	"\rclaims_starts\x18\x15 \x01(\bR\fclaimsStarts\"<\n" +
+	"\rclaims_starts\x18\x15 \x01(\bR\fclaimsStarts\x12#\n" +
+	"\rserves_output\x18\x16 \x01(\bR\fservesOutput\"<\n" +
 	"\bSlotPool\x12\x1a\n" +
 	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
@@ -2994,7 +3316,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
 	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
-	"\x06_slots\"\x88\a\n" +
+	"\x06_slots\"\xb4\a\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -3016,7 +3338,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fhas_journals\x18\x0f \x01(\bR\vhasJournals\x12U\n" +
 	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x120\n" +
 	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x12\x1b\n" +
-	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x1aY\n" +
+	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x12*\n" +
+	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
@@ -3102,12 +3425,31 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	" \x03(\tR\n" +
 	"errorBases\x12\x1d\n" +
 	"\n" +
-	"still_runs\x18\v \x01(\bR\tstillRuns\"\x91\x01\n" +
+	"still_runs\x18\v \x01(\bR\tstillRuns\"\x92\x02\n" +
 	"\x04Note\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x16\n" +
 	"\x06output\x18\x03 \x01(\tR\x06output\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.ProgressReportR\bprogress\"r\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.ProgressReportR\bprogress\x12\x1f\n" +
+	"\voutput_head\x18\x05 \x01(\tR\n" +
+	"outputHead\x12#\n" +
+	"\romitted_bytes\x18\x06 \x01(\x04R\fomittedBytes\x129\n" +
+	"\voutput_kind\x18\a \x01(\x0e2\x18.raftsched.v1.OutputKindR\n" +
+	"outputKind\"\xb2\x01\n" +
+	"\rOutputRequest\x12\x18\n" +
+	"\arequest\x18\x01 \x01(\x04R\arequest\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12!\n" +
+	"\fexecution_id\x18\x03 \x01(\x06R\vexecutionId\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x1b\n" +
+	"\tmax_bytes\x18\x05 \x01(\rR\bmaxBytes\x12\x19\n" +
+	"\bfrom_end\x18\x06 \x01(\bR\afromEnd\"\x9f\x01\n" +
+	"\vOutputChunk\x12\x18\n" +
+	"\arequest\x18\x01 \x01(\x04R\arequest\x12\x19\n" +
+	"\bis_known\x18\x02 \x01(\bR\aisKnown\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x12\x12\n" +
+	"\x04size\x18\x05 \x01(\x04R\x04size\x12\x1b\n" +
+	"\thas_ended\x18\x06 \x01(\bR\bhasEnded\"r\n" +
 	"\x0eProgressReport\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x01R\x05total\x12\x18\n" +
@@ -3141,7 +3483,13 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x15UPSTREAM_STATE_FAILED\x10\x02\x12\"\n" +
 	"\x1eUPSTREAM_STATE_UPSTREAM_FAILED\x10\x03\x12\x1a\n" +
 	"\x16UPSTREAM_STATE_SKIPPED\x10\x04\x12\x1d\n" +
-	"\x19UPSTREAM_STATE_UNFINISHED\x10\x05*\xa3\x01\n" +
+	"\x19UPSTREAM_STATE_UNFINISHED\x10\x05*u\n" +
+	"\n" +
+	"OutputKind\x12\x1b\n" +
+	"\x17OUTPUT_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11OUTPUT_KIND_FINAL\x10\x01\x12\x1a\n" +
+	"\x16OUTPUT_KIND_CHECKPOINT\x10\x02\x12\x17\n" +
+	"\x13OUTPUT_KIND_DISCARD\x10\x03*\xa3\x01\n" +
 	"\fCancelReason\x12\x1d\n" +
 	"\x19CANCEL_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17CANCEL_REASON_REQUESTED\x10\x01\x12\x1d\n" +
@@ -3164,101 +3512,107 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_worker_proto_rawDescData
 }
 
-var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
-	(CancelReason)(0),         // 1: raftsched.v1.CancelReason
-	(*WorkerMessage)(nil),     // 2: raftsched.v1.WorkerMessage
-	(*ServerMessage)(nil),     // 3: raftsched.v1.ServerMessage
-	(*Fragment)(nil),          // 4: raftsched.v1.Fragment
-	(*FragmentReceipt)(nil),   // 5: raftsched.v1.FragmentReceipt
-	(*WorkerExchange)(nil),    // 6: raftsched.v1.WorkerExchange
-	(*NodeExchange)(nil),      // 7: raftsched.v1.NodeExchange
-	(*Hello)(nil),             // 8: raftsched.v1.Hello
-	(*SlotPool)(nil),          // 9: raftsched.v1.SlotPool
-	(*Welcome)(nil),           // 10: raftsched.v1.Welcome
-	(*Credit)(nil),            // 11: raftsched.v1.Credit
-	(*LeaseBatch)(nil),        // 12: raftsched.v1.LeaseBatch
-	(*TraceContext)(nil),      // 13: raftsched.v1.TraceContext
-	(*Receipt)(nil),           // 14: raftsched.v1.Receipt
-	(*Upstreams)(nil),         // 15: raftsched.v1.Upstreams
-	(*UpstreamExecution)(nil), // 16: raftsched.v1.UpstreamExecution
-	(*JobKind)(nil),           // 17: raftsched.v1.JobKind
-	(*LeasedExecutions)(nil),  // 18: raftsched.v1.LeasedExecutions
-	(*Started)(nil),           // 19: raftsched.v1.Started
-	(*Heartbeat)(nil),         // 20: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 21: raftsched.v1.Renewed
-	(*Ack)(nil),               // 22: raftsched.v1.Ack
-	(*Completed)(nil),         // 23: raftsched.v1.Completed
-	(*Fail)(nil),              // 24: raftsched.v1.Fail
-	(*Failure)(nil),           // 25: raftsched.v1.Failure
-	(*Note)(nil),              // 26: raftsched.v1.Note
-	(*ProgressReport)(nil),    // 27: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 28: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 29: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 30: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 31: raftsched.v1.Release
-	(*Goodbye)(nil),           // 32: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 33: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 34: raftsched.v1.SessionLost
-	nil,                       // 35: raftsched.v1.LeaseBatch.ProgressEntry
-	nil,                       // 36: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 37: raftsched.v1.ResultEncoding
+	(OutputKind)(0),           // 1: raftsched.v1.OutputKind
+	(CancelReason)(0),         // 2: raftsched.v1.CancelReason
+	(*WorkerMessage)(nil),     // 3: raftsched.v1.WorkerMessage
+	(*ServerMessage)(nil),     // 4: raftsched.v1.ServerMessage
+	(*Fragment)(nil),          // 5: raftsched.v1.Fragment
+	(*FragmentReceipt)(nil),   // 6: raftsched.v1.FragmentReceipt
+	(*WorkerExchange)(nil),    // 7: raftsched.v1.WorkerExchange
+	(*NodeExchange)(nil),      // 8: raftsched.v1.NodeExchange
+	(*Hello)(nil),             // 9: raftsched.v1.Hello
+	(*SlotPool)(nil),          // 10: raftsched.v1.SlotPool
+	(*Welcome)(nil),           // 11: raftsched.v1.Welcome
+	(*Credit)(nil),            // 12: raftsched.v1.Credit
+	(*LeaseBatch)(nil),        // 13: raftsched.v1.LeaseBatch
+	(*TraceContext)(nil),      // 14: raftsched.v1.TraceContext
+	(*Receipt)(nil),           // 15: raftsched.v1.Receipt
+	(*Upstreams)(nil),         // 16: raftsched.v1.Upstreams
+	(*UpstreamExecution)(nil), // 17: raftsched.v1.UpstreamExecution
+	(*JobKind)(nil),           // 18: raftsched.v1.JobKind
+	(*LeasedExecutions)(nil),  // 19: raftsched.v1.LeasedExecutions
+	(*Started)(nil),           // 20: raftsched.v1.Started
+	(*Heartbeat)(nil),         // 21: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 22: raftsched.v1.Renewed
+	(*Ack)(nil),               // 23: raftsched.v1.Ack
+	(*Completed)(nil),         // 24: raftsched.v1.Completed
+	(*Fail)(nil),              // 25: raftsched.v1.Fail
+	(*Failure)(nil),           // 26: raftsched.v1.Failure
+	(*Note)(nil),              // 27: raftsched.v1.Note
+	(*OutputRequest)(nil),     // 28: raftsched.v1.OutputRequest
+	(*OutputChunk)(nil),       // 29: raftsched.v1.OutputChunk
+	(*ProgressReport)(nil),    // 30: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 31: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 32: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 33: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 34: raftsched.v1.Release
+	(*Goodbye)(nil),           // 35: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 36: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 37: raftsched.v1.SessionLost
+	nil,                       // 38: raftsched.v1.LeaseBatch.ProgressEntry
+	nil,                       // 39: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 40: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
-	8,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
-	11, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
-	19, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	20, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	22, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	24, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	30, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	31, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	32, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
-	14, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
-	6,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
-	4,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
-	5,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	10, // 13: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
-	12, // 14: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	28, // 15: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	21, // 16: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	29, // 17: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	33, // 18: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	34, // 19: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
-	7,  // 20: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
-	4,  // 21: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
-	5,  // 22: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	2,  // 23: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
-	3,  // 24: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
-	9,  // 25: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
-	17, // 26: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
-	15, // 27: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
-	13, // 28: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	35, // 29: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	36, // 30: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
-	16, // 31: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	16, // 32: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 33: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	18, // 34: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	23, // 35: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	26, // 36: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	37, // 37: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	25, // 38: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	26, // 39: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	27, // 40: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	18, // 41: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 42: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	18, // 43: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	27, // 44: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 45: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 46: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	46, // [46:47] is the sub-list for method output_type
-	45, // [45:46] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	9,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
+	12, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
+	20, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
+	21, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	23, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	25, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	33, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	34, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	35, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	15, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
+	7,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
+	5,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
+	6,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
+	29, // 13: raftsched.v1.WorkerMessage.output_chunk:type_name -> raftsched.v1.OutputChunk
+	11, // 14: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
+	13, // 15: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
+	31, // 16: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	22, // 17: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	32, // 18: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	36, // 19: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	37, // 20: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	8,  // 21: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
+	5,  // 22: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
+	6,  // 23: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
+	28, // 24: raftsched.v1.ServerMessage.output_request:type_name -> raftsched.v1.OutputRequest
+	3,  // 25: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
+	4,  // 26: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
+	10, // 27: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
+	18, // 28: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
+	16, // 29: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
+	14, // 30: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
+	38, // 31: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	39, // 32: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	17, // 33: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	17, // 34: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 35: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	19, // 36: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	24, // 37: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	27, // 38: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	40, // 39: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	26, // 40: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	27, // 41: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	30, // 42: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 43: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	19, // 44: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	2,  // 45: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	19, // 46: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	30, // 47: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 48: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 49: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	49, // [49:50] is the sub-list for method output_type
+	48, // [48:49] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -3281,6 +3635,7 @@ func file_raftsched_v1_worker_proto_init() {
 		(*WorkerMessage_Exchange)(nil),
 		(*WorkerMessage_Fragment)(nil),
 		(*WorkerMessage_FragmentReceipt)(nil),
+		(*WorkerMessage_OutputChunk)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
@@ -3293,6 +3648,7 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_Exchange)(nil),
 		(*ServerMessage_Fragment)(nil),
 		(*ServerMessage_FragmentReceipt)(nil),
+		(*ServerMessage_OutputRequest)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
@@ -3300,8 +3656,8 @@ func file_raftsched_v1_worker_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   35,
+			NumEnums:      3,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

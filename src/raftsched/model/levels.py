@@ -179,6 +179,7 @@ STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all
 DEFERRED_OVERLAP = 6  # Under an overlap policy, replays run in turn, and every start waits for stopping handlers.
 
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
+LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

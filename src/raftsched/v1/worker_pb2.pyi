@@ -16,6 +16,13 @@ class UpstreamState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     UPSTREAM_STATE_SKIPPED: _ClassVar[UpstreamState]
     UPSTREAM_STATE_UNFINISHED: _ClassVar[UpstreamState]
 
+class OutputKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    OUTPUT_KIND_UNSPECIFIED: _ClassVar[OutputKind]
+    OUTPUT_KIND_FINAL: _ClassVar[OutputKind]
+    OUTPUT_KIND_CHECKPOINT: _ClassVar[OutputKind]
+    OUTPUT_KIND_DISCARD: _ClassVar[OutputKind]
+
 class CancelReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     CANCEL_REASON_UNSPECIFIED: _ClassVar[CancelReason]
@@ -29,6 +36,10 @@ UPSTREAM_STATE_FAILED: UpstreamState
 UPSTREAM_STATE_UPSTREAM_FAILED: UpstreamState
 UPSTREAM_STATE_SKIPPED: UpstreamState
 UPSTREAM_STATE_UNFINISHED: UpstreamState
+OUTPUT_KIND_UNSPECIFIED: OutputKind
+OUTPUT_KIND_FINAL: OutputKind
+OUTPUT_KIND_CHECKPOINT: OutputKind
+OUTPUT_KIND_DISCARD: OutputKind
 CANCEL_REASON_UNSPECIFIED: CancelReason
 CANCEL_REASON_REQUESTED: CancelReason
 CANCEL_REASON_RUN_TIMEOUT: CancelReason
@@ -36,7 +47,7 @@ CANCEL_REASON_LEASE_LOST: CancelReason
 CANCEL_REASON_REPLACED: CancelReason
 
 class WorkerMessage(_message.Message):
-    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange", "fragment", "fragment_receipt")
+    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange", "fragment", "fragment_receipt", "output_chunk")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     STARTED_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +61,7 @@ class WorkerMessage(_message.Message):
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_CHUNK_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     credit: Credit
     started: Started
@@ -63,10 +75,11 @@ class WorkerMessage(_message.Message):
     exchange: WorkerExchange
     fragment: Fragment
     fragment_receipt: FragmentReceipt
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ...) -> None: ...
+    output_chunk: OutputChunk
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ..., output_chunk: _Optional[_Union[OutputChunk, _Mapping]] = ...) -> None: ...
 
 class ServerMessage(_message.Message):
-    __slots__ = ("welcome", "lease_batch", "confirm", "renewed", "cancel_execution", "drain", "session_lost", "exchange", "fragment", "fragment_receipt")
+    __slots__ = ("welcome", "lease_batch", "confirm", "renewed", "cancel_execution", "drain", "session_lost", "exchange", "fragment", "fragment_receipt", "output_request")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     LEASE_BATCH_FIELD_NUMBER: _ClassVar[int]
     CONFIRM_FIELD_NUMBER: _ClassVar[int]
@@ -77,6 +90,7 @@ class ServerMessage(_message.Message):
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_REQUEST_FIELD_NUMBER: _ClassVar[int]
     welcome: Welcome
     lease_batch: LeaseBatch
     confirm: Confirm
@@ -87,7 +101,8 @@ class ServerMessage(_message.Message):
     exchange: NodeExchange
     fragment: Fragment
     fragment_receipt: FragmentReceipt
-    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., lease_batch: _Optional[_Union[LeaseBatch, _Mapping]] = ..., confirm: _Optional[_Union[Confirm, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., drain: _Optional[_Union[Drain, _Mapping]] = ..., session_lost: _Optional[_Union[SessionLost, _Mapping]] = ..., exchange: _Optional[_Union[NodeExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ...) -> None: ...
+    output_request: OutputRequest
+    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., lease_batch: _Optional[_Union[LeaseBatch, _Mapping]] = ..., confirm: _Optional[_Union[Confirm, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., drain: _Optional[_Union[Drain, _Mapping]] = ..., session_lost: _Optional[_Union[SessionLost, _Mapping]] = ..., exchange: _Optional[_Union[NodeExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ..., output_request: _Optional[_Union[OutputRequest, _Mapping]] = ...) -> None: ...
 
 class Fragment(_message.Message):
     __slots__ = ("data", "remaining_bytes", "token")
@@ -120,7 +135,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +147,7 @@ class Hello(_message.Message):
     USES_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     SLOT_POOL_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
+    SERVES_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -143,7 +159,8 @@ class Hello(_message.Message):
     uses_fragments: bool
     slot_pool: SlotPool
     claims_starts: bool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ...) -> None: ...
+    serves_output: bool
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ...) -> None: ...
 
 class SlotPool(_message.Message):
     __slots__ = ("handlers", "slots")
@@ -190,7 +207,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ..., slots: _Optional[int] = ..., pool_total: _Optional[int] = ..., pool_prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -223,6 +240,7 @@ class LeaseBatch(_message.Message):
     JOURNAL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_LARGE_RESULTS_FIELD_NUMBER: _ClassVar[int]
     IS_POOLED_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_LONG_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -241,7 +259,8 @@ class LeaseBatch(_message.Message):
     journal_entries: _containers.ScalarMap[int, int]
     allows_large_results: bool
     is_pooled: bool
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ...) -> None: ...
+    keeps_long_output: bool
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")
@@ -404,16 +423,54 @@ class Failure(_message.Message):
     def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ..., still_runs: bool = ...) -> None: ...
 
 class Note(_message.Message):
-    __slots__ = ("token", "execution_id", "output", "progress")
+    __slots__ = ("token", "execution_id", "output", "progress", "output_head", "omitted_bytes", "output_kind")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_HEAD_FIELD_NUMBER: _ClassVar[int]
+    OMITTED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_KIND_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_id: int
     output: str
     progress: ProgressReport
-    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., output: _Optional[str] = ..., progress: _Optional[_Union[ProgressReport, _Mapping]] = ...) -> None: ...
+    output_head: str
+    omitted_bytes: int
+    output_kind: OutputKind
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., output: _Optional[str] = ..., progress: _Optional[_Union[ProgressReport, _Mapping]] = ..., output_head: _Optional[str] = ..., omitted_bytes: _Optional[int] = ..., output_kind: _Optional[_Union[OutputKind, str]] = ...) -> None: ...
+
+class OutputRequest(_message.Message):
+    __slots__ = ("request", "token", "execution_id", "offset", "max_bytes", "from_end")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FROM_END_FIELD_NUMBER: _ClassVar[int]
+    request: int
+    token: int
+    execution_id: int
+    offset: int
+    max_bytes: int
+    from_end: bool
+    def __init__(self, request: _Optional[int] = ..., token: _Optional[int] = ..., execution_id: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., from_end: bool = ...) -> None: ...
+
+class OutputChunk(_message.Message):
+    __slots__ = ("request", "is_known", "offset", "text", "size", "has_ended")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    IS_KNOWN_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
+    request: int
+    is_known: bool
+    offset: int
+    text: str
+    size: int
+    has_ended: bool
+    def __init__(self, request: _Optional[int] = ..., is_known: bool = ..., offset: _Optional[int] = ..., text: _Optional[str] = ..., size: _Optional[int] = ..., has_ended: bool = ...) -> None: ...
 
 class ProgressReport(_message.Message):
     __slots__ = ("value", "total", "message", "sequence")
