@@ -6,6 +6,8 @@ the text. Access tokens, webhook secrets and private keys are also recognized by
 A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
 "key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
 
+`TextMask` does the same for text that is shown while it is being written.
+
 The secrets that a shell worker gives to commands are not registered. `StreamMask` masks them in the commands' output.
 
 Only a process's own settings are registered. An API caller who could register text could erase it from the logs.
@@ -51,6 +53,19 @@ _FORMS = (
         ),
     ),
 )
+# The same secrets, unfinished at the end of a text. They match only after their public prefix, so that ordinary text
+# which ends in "w" or "-" is not held back.
+_UNFINISHED_FORMS = (
+    re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z"),
+    re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z"),
+    re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
+)
+# `TextMask` holds back at most this many characters. An RSA key of 16,384 bits has about 13,000.
+LONGEST_SECRET = 16 * 1024
+# `TextMask` looks this far back for a secret's label or public prefix.
+_LONGEST_LABEL = 256
+# An escape, such as "%25E2%2582%25AC", has at most this many characters.
+_LONGEST_ESCAPE = 20
 # A setting's earlier values stay masked after a rotation, up to this number of values.
 _VALUES_PER_SETTING = 8
 # A terminal's colour code, as `grep --color` and `tput` write it, and the beginning of one at the end of a text.
@@ -77,6 +92,15 @@ def _pattern(spelling: _Spelling) -> re.Pattern[str]:
     """Returns a pattern whose first group is the secret. After a label, the secret must not begin a longer word."""
     secret = f"({''.join(map(_plain_or_escaped, spelling.text))})"
     return re.compile(f"(?i:{spelling.label}){secret}(?![A-Za-z0-9])" if spelling.label else secret)
+
+
+@lru_cache(maxsize=512)
+def _unfinished_pattern(spelling: _Spelling) -> re.Pattern[str]:
+    """Like `_pattern`, for a proper prefix of the secret at the end of a text. It may end inside an escape."""
+    in_escape = rf"(?:[%&\\][%#\\\w]{{0,{_LONGEST_ESCAPE}}})?"
+    ends = [r"\Z" if _WORD.match(one) else rf"{in_escape}\Z" for one in spelling.text]
+    steps = (f"(?:{_plain_or_escaped(one)}|{end})" for one, end in zip(spelling.text[:-1], ends, strict=False))
+    return re.compile(f"(?i:{spelling.label})({''.join(steps)}{ends[-1]})")
 
 
 def _plain_or_escaped(character: str) -> str:
@@ -153,6 +177,42 @@ def _in_base64(secret: bytes) -> Iterator[bytes]:
     """
     for before in range(3):
         yield base64.b64encode(bytes(before) + secret)[(before * 4 + 2) // 3 : (before + len(secret)) * 4 // 3]
+
+
+class TextMask:
+    """Masks what `mask` does, in text that arrives in pieces. A secret that the end cuts off is masked too.
+
+    Invariant: `held` is the end of the text that may yet become a secret, and has not been returned. `_before` is the
+    unmasked text just before it.
+    """
+
+    held = _before = ""
+
+    def feed(self, piece: str, *, is_last: bool = False) -> str:
+        """Returns the next part of the masked text."""
+        text, begin = self._before + self.held + piece, len(self._before)
+        spans = [span for span in _spans(text, _found_in(text)) if span[1] > begin]
+        cut = _start_of_possible_secret(text)
+        if is_last and len(text) - cut >= _TELLING_PREFIX and len(text) > begin:
+            spans = sorted([*spans, (cut, len(text))])
+        for start, end in reversed(spans):
+            if start < cut < end:
+                cut = start
+        cut = len(text) if is_last or len(text) - cut > LONGEST_SECRET else max(cut, begin)
+        self._before, self.held = text[max(cut - _LONGEST_LABEL, 0) : cut], text[cut:]
+        shown = [(max(start - begin, 0), end - begin) for start, end in spans if max(start, begin) < cut]
+        return _replaced(text[begin:cut], shown)
+
+
+def _start_of_possible_secret(text: str) -> int:
+    """Returns the first position from which the rest of the text may be the beginning of a secret."""
+    matches = [form.search(text, max(len(text) - LONGEST_SECRET, 0)) for form in _UNFINISHED_FORMS]
+    for spelling in _registered_spellings():
+        if text.endswith("\n") and "\n" not in spelling.text:
+            continue
+        longest = _LONGEST_LABEL + len(spelling.text) * _LONGEST_ESCAPE
+        matches.append(_unfinished_pattern(spelling).search(text, max(len(text) - longest, 0)))
+    return min((match.start(1) for match in matches if match), default=len(text))
 
 
 class StreamMask:
@@ -241,17 +301,27 @@ def _start_of_unfinished(secret: bytes, data: bytes) -> int:
     return len(data)
 
 
+def _registered_spellings() -> list[_Spelling]:
+    return [spelling for latest in tuple(_registered.values()) for value in tuple(latest) for spelling in value]
+
+
 def _found_in(text: str) -> list[_Spelling]:
-    values = (value for latest in tuple(_registered.values()) for value in tuple(latest))
-    return [spelling for value in values for spelling in value if spelling.literal in text]
+    return [spelling for spelling in _registered_spellings() if spelling.literal in text]
 
 
 def _masked(text: str, found: list[_Spelling]) -> str:
-    patterns = [form for literal, form in _FORMS if literal in text] + [_pattern(one) for one in found]
-    if not patterns:
-        return text
     # Everything is located before anything is replaced, because secrets and labels may overlap.
-    spans = sorted(match.span(1) for pattern in patterns for match in pattern.finditer(text))
+    return _replaced(text, _spans(text, found))
+
+
+def _spans(text: str, found: list[_Spelling]) -> list[tuple[int, int]]:
+    patterns = [form for literal, form in _FORMS if literal in text] + [_pattern(one) for one in found]
+    return sorted(match.span(1) for pattern in patterns for match in pattern.finditer(text)) if patterns else []
+
+
+def _replaced(text: str, spans: list[tuple[int, int]]) -> str:
+    if not spans:
+        return text
     pieces: list[str] = []
     position = 0
     for start, end in spans:

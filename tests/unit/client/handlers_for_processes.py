@@ -145,3 +145,10 @@ def claim_start_twice(context: Context, _payload: bytes) -> list[bool]:
 
 def read_key(context: Context, payload: bytes) -> bytes | None:
     return context.get_key(payload.decode())
+
+
+def print_until_file_exists(_context: Context, payload: bytes) -> None:
+    print("é" * 20_000 + "working", end="")
+    while not os.path.exists(payload):
+        time.sleep(0.01)
+    print(", done", end="")

@@ -206,6 +206,8 @@ class ScriptedCluster:
         # A Hello that names a different cluster id is rejected.
         self.cluster_id = ""
         self.renewing = True
+        # The value of `LeaseBatch.keeps_long_output`.
+        self.keeps_long_output = False
         # The tokens in the latest heartbeat; None before the first.
         self.held_tokens: list[int] | None = None
         self._ttl_ms = ttl_ms
@@ -266,7 +268,7 @@ class ScriptedCluster:
         """Leases these executions in one batch; returns the token."""
         token = next(self._tokens) if token is None else token
         kinds = connection.kinds if connection.uses_exchanges else []
-        batch = worker_pb2.LeaseBatch(token=token, known_kinds=len(kinds))
+        batch = worker_pb2.LeaseBatch(token=token, known_kinds=len(kinds), keeps_long_output=self.keeps_long_output)
         if connection.uses_exchanges and any(entry.kind.tenant for entry in entries):
             batch.tenants.extend(entry.kind.tenant for entry in entries)
         indexes = []

@@ -8,8 +8,17 @@ import time
 
 from raftsched.cli.worker.env_files import Variables
 from raftsched.cli.worker.shell_payload import read_payload
-from raftsched.cli.worker.shell_process import CommandStopped, Limits, UserRefused, account_for, run_command
+from raftsched.cli.worker.shell_process import (
+    KEPT_HEAD_BYTES,
+    KEPT_TAIL_BYTES,
+    CommandStopped,
+    Limits,
+    UserRefused,
+    account_for,
+    run_command,
+)
 from raftsched.client import Context, PlainFailure
+from raftsched.client.attempt_output import AttemptOutput
 from raftsched.client.transport.token import SHELL_JOB_VARIABLE
 from raftsched.client.worker.leases import stop_by_s
 
@@ -45,8 +54,7 @@ async def run_shell(context: Context, payload: bytes, variables: Variables, reco
     # command gets it in SHELL_JOB_VARIABLE instead, which the SDKs read inside shell jobs.
     if access_token := given.get("RAFTSCHED_TOKEN"):
         environment[SHELL_JOB_VARIABLE] = access_token
-    notes, decode = context.open_notes(), codecs.getincrementaldecoder("utf-8")("replace").decode
-    notes.keeps_output_on_success = True
+    recorder = _Recorder(context)
     left_s = math.inf if context.deadline is None else context.deadline.timestamp() - time.time()
     try:
         end = await run_command(
@@ -54,7 +62,8 @@ async def run_shell(context: Context, payload: bytes, variables: Variables, reco
             account=account,
             stdin=shell.stdin,
             environment=environment,
-            on_output=lambda chunk: notes.write(decode(chunk, not chunk)),
+            on_output=recorder.write,
+            on_gap=recorder.skip,
             secrets=variables.secrets,
             limits=Limits(lambda: stop_by_s(context), time.monotonic() + left_s + _WORKER_NOTICES_S, record),
         )
@@ -70,3 +79,23 @@ async def run_shell(context: Context, payload: bytes, variables: Variables, reco
     if end.status != 0:
         raise PlainFailure(end.describe())
     return end.result()
+
+
+class _Recorder:
+    """Decodes a command's output, and makes it the output of its attempt. Invalid UTF-8 becomes U+FFFD."""
+
+    def __init__(self, context: Context) -> None:
+        self._notes = context.open_notes()
+        self._notes.keeps_output_on_success = True
+        self._output = AttemptOutput(KEPT_HEAD_BYTES, KEPT_TAIL_BYTES)
+        self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
+
+    def write(self, chunk: bytes) -> None:
+        if text := self._decoder.decode(chunk, not chunk):
+            self._notes.output = self._output
+            self._output.write(text)
+
+    def skip(self, size_bytes: int) -> None:
+        unfinished, _ = self._decoder.getstate()
+        self._decoder.reset()
+        self._output.skip(len(unfinished) + size_bytes)

@@ -23,6 +23,8 @@ from pathlib import Path
 from typing import IO, Any, Self
 
 from raftsched import masking, system
+from raftsched.cli.worker.terminal_text import plain_text
+from raftsched.client.attempt_output import CONTINUATION_BYTES
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 from raftsched.system import Account
 
@@ -30,6 +32,8 @@ log = logging.getLogger("raftsched.cli.shell_command")
 
 # Errors and logs include only the tail of the output, which usually explains a failure. An error may be at most 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500
+# How much of a command's output its attempt keeps (rule W56 of docs/worker-protocol.md).
+KEPT_HEAD_BYTES, KEPT_TAIL_BYTES = 256 * 1024, 768 * 1024
 # The time between SIGTERM and SIGKILL when a command must stop.
 STOP_GRACE_S = 5.0
 # How long to wait for more output after the shell has exited. A daemon that it started may keep the pipe open forever.
@@ -44,8 +48,8 @@ _SUPERVISOR = str(Path(__file__).with_name("supervisor.py"))
 _CHUNK_BYTES = 65_536
 # After masking, the worker only collects a command's output for this many times as long as the masking took.
 _MASKING_PAUSE_FACTOR = 10
-# Of the output that was collected meanwhile, only this much is masked and kept.
-_MAX_UNMASKED_BYTES = 2 * MAX_SMALL_RESULT_BYTES
+# If masking falls further behind than this, output is skipped. The margin is for what is left out after a gap.
+_MAX_UNMASKED_BYTES = KEPT_TAIL_BYTES + 2 * masking.LONGEST_SECRET
 
 _DEFAULT_SHELL = "/bin/sh"
 # The PATH that Debian's cron inherits from systemd and passes to commands.
@@ -90,8 +94,8 @@ class CommandResult:
 
     @property
     def output_tail(self) -> bytes:
-        """The end of the masked output, short enough for an error or a log line."""
-        masked = masking.mask(self.kept_output.decode(errors="surrogateescape"))
+        """The end of the masked output as plain text, short enough for an error or a log line."""
+        masked = masking.mask(plain_text(self.kept_output.decode(errors="surrogateescape")))
         return masked.encode(errors="surrogateescape")[-OUTPUT_TAIL_BYTES:]
 
     def result(self) -> bytes:
@@ -104,7 +108,7 @@ class CommandResult:
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
         # The start of the kept output is cut off to make space for the heading. That cut may fall inside a character,
         # so leading UTF-8 continuation bytes are dropped too.
-        return heading + self.kept_output[len(heading) :].lstrip(bytes(range(0x80, 0xC0)))
+        return heading + self.kept_output[len(heading) :].lstrip(CONTINUATION_BYTES)
 
     def describe(self) -> str:
         """Returns an error message with the exit status and up to OUTPUT_TAIL_BYTES of output."""
@@ -146,14 +150,15 @@ async def run_command(
     stdin: str = "",
     environment: Mapping[str, str] | None = None,
     on_output: Callable[[bytes], None] = lambda _chunk: None,
+    on_gap: Callable[[int], None] = lambda _size_bytes: None,
     secrets: Sequence[bytes] = (),
     limits: Limits = _NO_LIMITS,
 ) -> CommandResult:
     """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
     `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
-    `on_output` is called with chunks of output, and with b"" at the end. Of a flood, it is sure to get only the end.
-    `secrets` are masked in all output.
+    `on_output` is called with chunks of output, and with b"" at the end. Of a flood, it is sure to get only both
+    ends, and `on_gap` is called with the size of each part that is skipped. `secrets` are masked in all output.
 
     If the calling task is cancelled, all the command's descendants get SIGTERM, and SIGKILL after STOP_GRACE_S or at a
     second cancellation. The call ends only when they are gone. Raises CommandStopped at one of the `limits`.
@@ -164,7 +169,7 @@ async def run_command(
     home = variables["HOME"]
     has_home = await asyncio.to_thread(os.path.isdir, home)
     place = contextlib.nullcontext(home) if has_home else _empty_directory(account)
-    with place as directory, _Output(on_output, secrets) as output:
+    with place as directory, _Output(on_output, on_gap, secrets) as output:
         process = {"args": [variables["SHELL"], "-c", command], "env": variables, "cwd": directory}
         with _input_file(stdin) as given:
             channel = _start_supervisor(given, output, limits.record)
@@ -297,13 +302,21 @@ class _Output:
 
     The supervisor shares the read end, and discards what a daemon writes after the worker has stopped listening.
 
-    Masking is slow with many secrets. So that it does not slow the command, it skips output that `tail` would not keep.
+    Masking is slow with many secrets. So that it slows neither the command nor the event loop, it takes one chunk at a
+    time, pauses, and skips output that the attempt would not keep.
+
+    Invariant: the output that awaits masking is `_head`, then `_dropped` bytes, then `_unmasked`.
     """
 
-    def __init__(self, on_output: Callable[[bytes], None], secrets: Sequence[bytes]) -> None:
+    def __init__(
+        self, on_output: Callable[[bytes], None], on_gap: Callable[[int], None], secrets: Sequence[bytes]
+    ) -> None:
         self._on_output = on_output
+        self._on_gap = on_gap
         self._mask = masking.StreamMask(secrets)
-        # The end of the output that awaits masking, and the number of bytes that were dropped before it.
+        self._head = bytearray()
+        # How many more bytes go to `_head`, from which nothing is dropped.
+        self._head_room = KEPT_HEAD_BYTES + self._mask.longest + masking.LONGEST_SECRET
         self._unmasked = bytearray()
         self._dropped = 0
         # Set during a pause in masking.
@@ -323,6 +336,12 @@ class _Output:
         self.close_write_end()
         self._end()
         os.close(self.read_end)
+        if self._pause is not None:
+            self._pause.cancel()
+        while self._head or self._unmasked:
+            self._mask_chunk()
+        self._add(self._mask.feed(b"", is_last=True))
+        self._on_output(b"")
 
     def close_write_end(self) -> None:
         """Closes this process's copy of the write end, so that EOF arrives once the command's processes have closed
@@ -335,6 +354,10 @@ class _Output:
     async def wait_for_end(self) -> None:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._ended.wait(), _OUTPUT_GRACE_S)
+        # Catch up here, because `__exit__` cannot yield to the event loop.
+        for _ in range((len(self._head) + len(self._unmasked)) // _CHUNK_BYTES):
+            self._mask_chunk()
+            await asyncio.sleep(0)
 
     def _on_readable(self) -> None:
         try:
@@ -344,7 +367,9 @@ class _Output:
         if not chunk:
             self._end()
             return
-        self._unmasked += chunk
+        room, self._head_room = self._head_room, max(self._head_room - len(chunk), 0)
+        self._head += chunk[:room]
+        self._unmasked += chunk[room:]
         if (excess := len(self._unmasked) - _MAX_UNMASKED_BYTES - 2 * self._mask.longest) > 0:
             del self._unmasked[:excess]
             self._dropped += excess
@@ -353,25 +378,34 @@ class _Output:
 
     def _mask_and_pause(self) -> None:
         self._pause = None
-        if self._unmasked:
+        if self._head or self._unmasked:
             began_s = time.thread_time()
-            self._mask_collected(is_last=False)
+            self._mask_chunk()
             pause_s = (time.thread_time() - began_s) * _MASKING_PAUSE_FACTOR
             self._pause = self._loop.call_later(pause_s, self._mask_and_pause)
 
-    def _mask_collected(self, *, is_last: bool) -> None:
-        if self._dropped:
-            self.seen += self._dropped + self._mask.skip()
-            self.tail.clear()
-        collected, self._unmasked, self._dropped = bytes(self._unmasked), bytearray(), 0
-        self._add(self._mask.feed(collected, is_last=is_last))
+    def _mask_chunk(self) -> None:
+        if self._dropped and not self._head:
+            self._skip()
+        source = self._head or self._unmasked
+        chunk = bytes(source[:_CHUNK_BYTES])
+        del source[:_CHUNK_BYTES]
+        self._add(self._mask.feed(chunk))
+
+    def _skip(self) -> None:
+        # The rest of a character belongs to the gap.
+        start = self._unmasked[:3]
+        partial = len(start) - len(start.lstrip(CONTINUATION_BYTES))
+        del self._unmasked[:partial]
+        gap_bytes, self._dropped = self._dropped + partial + self._mask.skip(), 0
+        self.seen += gap_bytes
+        self.tail.clear()
+        self._on_gap(gap_bytes)
 
     def _end(self) -> None:
         if not self._ended.is_set():
             self._ended.set()
             self._loop.remove_reader(self.read_end)
-            self._mask_collected(is_last=True)
-            self._on_output(b"")
 
     def _add(self, chunk: bytes) -> None:
         if chunk:

@@ -21,6 +21,7 @@ from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.results import VALUE_TYPES, encoding_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
+from raftsched.client.worker.fragments import MAX_WHOLE_BYTES
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import worker_pb2
@@ -197,6 +198,8 @@ class AckBuffer:
         self.stopping = StoppingHandlers(release)
         self.pending = 0
         self.unconfirmed = 0
+        # The number of checkpoints of output, in all three stages.
+        self.unconfirmed_checkpoints = 0
         # Whether the batching delay is over, so that the buffered results and notes wait only for the owner's `flush`.
         self.is_ready = False
         # The monotonic time by which they must be sent, whatever the node's pace.
@@ -298,20 +301,31 @@ class AckBuffer:
         """Buffers a note, that is, an attempt's output or progress.
 
         An attempt's last note must travel in the same message as its outcome, which the caller adds next. With
-        `precedes_failure` the note goes into the next Fail, and otherwise into the next Ack.
+        `precedes_failure` the note goes into the next Fail, and otherwise into the next Ack. So does a large note,
+        because only an Ack can be sent in fragments (rule W59).
         """
         if self._closed:
             return
         if max(self._result_bytes, self._error_bytes) >= _FLUSH_AT_BYTES:
             self.flush()
-        if precedes_failure:
+        self.unconfirmed_checkpoints += note.output_kind == worker_pb2.OUTPUT_KIND_CHECKPOINT
+        size_bytes = note.ByteSize()
+        if precedes_failure and size_bytes <= MAX_WHOLE_BYTES:
             self._fail_notes.append(note)
-            self._error_bytes += note.ByteSize()
+            self._error_bytes += size_bytes
         else:
             self._ack_notes.append(note)
-            self._result_bytes += note.ByteSize()
+            self._result_bytes += size_bytes
         if self._timer is None:
             self._start_timer()
+
+    def unconfirmed_outputs(self) -> list[worker_pb2.Note]:
+        """Returns the final notes that the cluster may not have, each attempt's in order."""
+        messages = [one.message for one in (*self._sent.values(), *self._waiting)]
+        notes = [note for one in messages for note in (*one.ack.notes, *one.fail.notes)]
+        notes += self._ack_notes + self._fail_notes
+        finals = (note for note in notes if note.output_kind == worker_pb2.OUTPUT_KIND_FINAL)
+        return sorted(finals, key=lambda note: note.omitted_bytes + len(note.output_head) + len(note.output))
 
     def flush(self) -> None:
         """Builds messages from the buffered results, and sends them as far as the window allows."""
@@ -350,6 +364,9 @@ class AckBuffer:
                 stale,
                 extra={"executions": list(confirm.stale_execution_ids[:_LOGGED_IDS])},
             )
+        if self.unconfirmed_checkpoints:
+            kinds = [note.output_kind for note in sent.message.ack.notes]
+            self.unconfirmed_checkpoints -= kinds.count(worker_pb2.OUTPUT_KIND_CHECKPOINT)
         if self._watched:
             self._end_watches(sent.message.fail, confirm)
         self.stopping.confirmed(sent.message.fail)

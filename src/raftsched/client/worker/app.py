@@ -116,8 +116,8 @@ class Worker(TaskApp):
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         token: The access token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of
             the file RAFTSCHED_TOKEN_FILE.
-        keep_output: Whether a failed attempt stores the tail of what its handler logged and printed. Anyone who may
-            read jobs may read that text.
+        keep_output: Whether what a handler logs and prints can be watched live, and is stored if the attempt fails.
+            Anyone who may read results may read that text.
         namespace: The namespace of the tasks' jobs and schedules.
         application: The application name that owns the tasks' schedules. If it is set, the schedule of a task that was
             deleted from the code is removed from the cluster, once no running worker has it.

@@ -16,6 +16,7 @@ from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.lease_block import LeaseBlock
+from raftsched.client.notes import Notes
 from raftsched.client.worker.handlers import Handler
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -27,6 +28,7 @@ class ResultSink(Protocol):
     """Receives the results of a lease block's executions. `AckBuffer` implements it, and documents the methods."""
 
     stopping: StoppingHandlers
+    unconfirmed_checkpoints: int
 
     def succeeded(
         self, block: "HeldLeaseBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
@@ -42,6 +44,9 @@ class ResultSink(Protocol):
 
     @property
     def is_backed_up(self) -> bool: ...
+
+    @property
+    def is_full(self) -> bool: ...
 
 
 class LeaseOwner(Protocol):
@@ -136,6 +141,11 @@ class HeldLeaseBlock(LeaseBlock):
         if note is not None:
             note.token, note.execution_id = self.token, self.ids[index]
             self.ack_buffer.add_note(note, precedes_failure=precedes_failure)
+
+    def send_final_note(self, index: int, notes: Notes, *, with_output: bool, precedes_failure: bool = False) -> None:
+        is_long, is_congested = self.batch.keeps_long_output, with_output and self.ack_buffer.is_full
+        note = notes.take_final(with_output=with_output, is_long=is_long, is_congested=is_congested)
+        self.send_note(index, note, precedes_failure=precedes_failure)
 
 
 def stop_by_s(context: Context) -> float:

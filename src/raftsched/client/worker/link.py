@@ -28,6 +28,7 @@ from raftsched.client.worker.ack_buffer import ResultCounts, Route
 from raftsched.client.worker.credit import MAX_SLOTS, CreditPolicy
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.handlers import HandlerRegistry
+from raftsched.client.worker.live_output import output_chunk
 from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.recycling import Recycling
@@ -134,6 +135,8 @@ class Link:
         self._home: NodeStream | None = None
         # Long-running handlers that the next exchange reports as started.
         self._started: list[Running] = []
+        # The final notes of a lost session, until the next session of the same cluster takes them.
+        self._lost_outputs: list[worker_pb2.Note] = []
         # Round-robin cursors over the streams: one for resent results, and one for heartbeats.
         self._route_cursor = 0
         self._heartbeat_cursor = 0
@@ -266,6 +269,7 @@ class Link:
             accepts_large_payloads=True,
             uses_fragments=True,
             claims_starts=True,
+            serves_output=True,
             slot_pool=pool if self._has_slot_pool else None,
         )
 
@@ -283,6 +287,9 @@ class Link:
                 calls=self._calls,
                 stop_on_lapse=self._stop_on_lapse,
             )
+            lost_outputs, self._lost_outputs = self._lost_outputs, []
+            for note in lost_outputs if welcome.cluster_id == self._cluster_id else ():
+                self.session.ack_buffer.add_note(note, precedes_failure=False)
             self._opened.set()
         elif welcome.session != self.session.id:
             raise SessionOver("the node's Welcome names a different session")
@@ -311,6 +318,12 @@ class Link:
         if kind == "session_lost":
             self._lose_session(session)
             raise SessionOver(message.session_lost.reason)
+        if kind == "output_request":
+            # A node without a quorum asks too, so this does not count as a response to a heartbeat.
+            request = message.output_request
+            chunk = output_chunk(request, self.pool.output_of(request.token, request.execution_id))
+            stream.send(worker_pb2.WorkerMessage(output_chunk=chunk))
+            return
         if kind == "fragment_receipt":
             session.ack_buffer.restart_timeouts(stream)
         elif not message.confirm.retry:
@@ -459,7 +472,7 @@ class Link:
         self._started.clear()
         self._opened.clear()
         logger.error("session %d is lost: stopping its handlers", session.id, extra={"session": session.id})
-        session.end()
+        self._lost_outputs = session.end()
         # All streams belong to the lost session. The first one to reconnect opens a new session.
         for stream in self._streams:
             stream.abort()

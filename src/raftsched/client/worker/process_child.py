@@ -17,13 +17,14 @@ from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
 from raftsched import system
+from raftsched.client.attempt_output import BATCH_LENGTH
 from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
 from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import encode_result
-from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
+from raftsched.client.notes import Notes
 from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
@@ -189,7 +190,8 @@ class _PipedNotes(Notes):
         self._author = author
 
     def write(self, text: str) -> None:
-        self._pipe.send(Noted(self._author, text[-MAX_OUTPUT_BYTES - 1 :]))
+        for start in range(0, len(text), BATCH_LENGTH):
+            self._pipe.send(Noted(self._author, text[start : start + BATCH_LENGTH]))
 
     def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
         self._pipe.send(Noted(self._author, progress))

@@ -19,6 +19,7 @@ from contextlib import nullcontext
 from functools import cache, partial
 
 from raftsched.client import tracing
+from raftsched.client.attempt_output import AttemptOutput
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
@@ -27,6 +28,7 @@ from raftsched.client.worker import sentry
 from raftsched.client.worker.failures import FailureReporter, shutdown_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldLeaseBlock, Released
+from raftsched.client.worker.live_output import EndedOutputs
 from raftsched.client.worker.logs import current_execution
 from raftsched.client.worker.pool_listener import PoolListener
 from raftsched.client.worker.processes import HandlerProcesses
@@ -114,6 +116,7 @@ class RunnerPool:
         # when its handler ends, or when `close` gives up on it, so each lease is released once.
         self._unreleased: set[Runner] = set()
         self._failures = FailureReporter()
+        self._ended_outputs = EndedOutputs()
         self._slices = TimeSlices(self.now_s)
         # Whether Sentry was active when the latest block arrived. It is not checked for each execution, to save time.
         self._has_sentry = False
@@ -206,6 +209,13 @@ class RunnerPool:
     def running_contexts(self) -> list[Context]:
         """Returns the contexts of the running handlers."""
         return [runner.current for runner in self._runners if runner.current is not None]
+
+    def output_of(self, token: int, execution_id: int) -> AttemptOutput | None:
+        """Returns the output of a running or recently ended attempt, if it has any."""
+        for context in self.running_contexts():
+            if context.notes is not None and context.execution_id == execution_id and context.token == token:
+                return context.notes.output
+        return self._ended_outputs.find(token, execution_id)
 
     def longest_grace_ms(self) -> int:
         """Returns the longest grace time among the running handlers that were called, or 0."""
@@ -392,9 +402,11 @@ class RunnerPool:
         context.mark_stopped(reason)
         # Send output and progress now, because a handler in a thread may never return. At a shutdown the output waits
         # for the release, which could otherwise overtake it on another stream.
-        _send_notes(runner, context, with_output=reason is not StopReason.SHUTDOWN)
         if reason is StopReason.SHUTDOWN:
+            runner.block.send_note(runner.index, context.open_notes().take_progress())
             self._unreleased.add(runner)
+        else:
+            _send_notes(runner, context)
         if runner.mode is Mode.ASYNC and runner.task is not None:
             runner.task.cancel()
         elif runner.mode is PROCESS:
@@ -531,11 +543,12 @@ class RunnerPool:
             self.finished += 1
             if context.stop_reason is None or context.stop_reason is StopReason.CANCELLED:
                 if (notes := context.notes) is not None:
+                    self._end_output(runner, context)
                     if notes.wait:
                         error = error if isinstance(error, GeneratorExit) else context.suspension
                     elif error is None:
                         with_output = notes.keeps_output_on_success or block.handler(index).keep_success_output
-                        block.send_note(index, notes.take_final(with_output=with_output))
+                        block.send_final_note(index, notes, with_output=with_output)
                 if error is None:
                     block.ack_buffer.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
@@ -543,6 +556,7 @@ class RunnerPool:
             elif runner in self._unreleased:
                 self._release(runner, context, error)
             else:
+                self._end_output(runner, context)
                 _send_notes(runner, context)
                 block.ack_buffer.stopping.ended(block.token, block.ids[index])
             if error is not None:
@@ -647,6 +661,10 @@ class RunnerPool:
         returned = handler.function(context, context.payload)
         return await returned if handler.mode is Mode.ASYNC else returned
 
+    def _end_output(self, runner: Runner, context: Context) -> None:
+        if context.notes is not None and (output := context.notes.output) is not None:
+            self._ended_outputs.add(runner.block.token, runner.block.ids[runner.index], output)
+
     def _failed(self, runner: Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index
         if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
@@ -664,6 +682,7 @@ class RunnerPool:
     def _release(self, runner: Runner, context: Context, error: BaseException | None) -> None:
         """Snoozes an execution that was stopped for SHUTDOWN, which counts as neither a failure nor a lost lease."""
         self._unreleased.remove(runner)
+        self._end_output(runner, context)
         _send_notes(runner, context, precedes_failure=True)
         block, report = runner.block, shutdown_report(context.suspension or error)
         block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), report)
@@ -691,8 +710,8 @@ def _call_as_current(function: Callable[[Context, bytes], object], context: Cont
 
 def _send_notes(runner: Runner, context: Context, *, with_output: bool = True, precedes_failure: bool = False) -> None:
     if context.notes is not None:
-        note = context.notes.take_final(with_output=with_output)
-        runner.block.send_note(runner.index, note, precedes_failure=precedes_failure)
+        block, notes = runner.block, context.notes
+        block.send_final_note(runner.index, notes, with_output=with_output, precedes_failure=precedes_failure)
 
 
 def _wall_ms() -> int:

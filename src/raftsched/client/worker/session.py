@@ -228,13 +228,18 @@ class Session:
             logger.warning("session %d cannot be renewed: only its running handlers continue", self.id, extra=fields)
             self.release_unstarted()
 
-    def end(self) -> None:
-        """Stops all handlers and discards all unconfirmed results, because the session is lost."""
+    def end(self) -> list[worker_pb2.Note]:
+        """Stops all handlers and discards all unconfirmed results, because the session is lost.
+
+        Returns the final notes of the lost attempts, which the next session can still deliver.
+        """
         self._abandon(self._pool.drop_unstarted(), self._pool.stop_all(StopReason.LEASE_LOST))
         self._unconfirmed_releases.clear()
+        outputs = self.ack_buffer.unconfirmed_outputs()
         forgotten = self.ack_buffer.close()
         if forgotten:
             logger.warning("%d results were not confirmed: these executions count as lost", forgotten)
+        return outputs
 
     def take(
         self, batch: worker_pb2.LeaseBatch, stream_settings: Sequence[worker_pb2.JobKind] = ()

@@ -1,8 +1,8 @@
 """The watchdog for running handlers, which `RunnerPool` starts whenever it has work.
 
-A timer on the event loop checks every running handler. It sends the handler's progress reports, has the cluster record
-long attempts as started (RUNNING), enforces run timeouts and grace times, and detects *stuck* handlers, which keep
-running after they were stopped.
+A timer on the event loop checks every running handler. It sends the handler's progress reports and checkpoints, has the
+cluster record long attempts as started (RUNNING), enforces run timeouts and grace times, and detects *stuck* handlers,
+which keep running after they were stopped.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker.failures import LAPSE_REPORT, outage_report, timeout_report
 from raftsched.client.worker.handlers import Mode
 from raftsched.client.worker.leases import HeldLeaseBlock
+from raftsched.client.worker.live_output import Checkpoints, Writer
 from raftsched.client.worker.logs import logger
 from raftsched.client.worker.pool_listener import PoolListener, Running
 
@@ -82,6 +83,7 @@ class HandlerWatchdog:
         self._timer: asyncio.TimerHandle | None = None
         # The number of stuck handlers at the last check. An error is logged only when the number grows.
         self._stuck = 0
+        self._checkpoints = Checkpoints()
 
     def start(self) -> None:
         if self._timer is None:
@@ -99,6 +101,7 @@ class HandlerWatchdog:
         now_s = self._now_s()
         started: list[Running] = []
         stuck: list[Runner] = []
+        writers: list[Writer] = []
         for runner in self._runners:
             context = runner.current
             if context is None:
@@ -107,10 +110,12 @@ class HandlerWatchdog:
                 if now_s - runner.stopped_s >= self._stuck_after_s:
                     stuck.append(runner)
                 continue
-            if context.notes is not None and not runner.block.ack_buffer.is_backed_up:
-                runner.block.send_note(runner.index, context.notes.take_interim(now_s))
             if runner.observed is not context:
                 runner.observed, runner.observed_s, runner.reported = context, now_s, False
+            if (notes := context.notes) is not None and not runner.block.ack_buffer.is_backed_up:
+                runner.block.send_note(runner.index, notes.take_interim(now_s))
+                if notes.output is not None and runner.block.batch.keeps_long_output:
+                    writers.append(Writer(runner.block, runner.index, notes, runner.observed_s))
             long = now_s - runner.observed_s >= self._listener.started_after_s
             grace_ms = runner.block.grace_ms(runner.index) if runner.block.has_at_most_once else 0
             # The cluster would take a Started report for the claim.
@@ -124,6 +129,8 @@ class HandlerWatchdog:
             elif grace_ms and now_s >= runner.block.stop_by_s(runner.index):
                 report = LAPSE_REPORT if awaits_claim else outage_report(grace_ms)
                 self._fail(runner, context, report, StopReason.LEASE_LOST)
+        if writers:
+            self._checkpoints.send_due(writers, now_s)
         if started:
             self._listener.report_started(started)
         if stuck:

@@ -223,14 +223,14 @@ async def test_secrets_are_masked_before_the_output_is_cut(account: Account) -> 
     assert b"Z" not in end.result() + end.output_tail
 
 
-async def test_only_the_end_of_a_flood_is_masked(account: Account, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_ends_of_a_flood_are_masked(account: Account, monkeypatch: pytest.MonkeyPatch) -> None:
     # The first pause in masking lasts until the output ends. The gap then ends inside a secret.
     monkeypatch.setattr(shell_process, "_MASKING_PAUSE_FACTOR", 1e12)
     secret, chunks = "s3cret" * 20, []
     command = f"yes {secret} | head -n 50000; echo end"
     end = await run_command(command, account=account, secrets=[secret.encode()], on_output=chunks.append)
     assert set(b"".join(chunks).split()) == {b"***", b"end"}
-    assert len(b"".join(chunks)) < 50_000
+    assert len(b"".join(chunks)) < 100_000
     assert end.result().startswith(b"[the end of ")
     assert end.result().endswith(b"***\nend\n")
 

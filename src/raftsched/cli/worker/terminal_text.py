@@ -1,0 +1,26 @@
+"""Turns what a command has written for a terminal into the plain text of an error or a log line."""
+
+import re
+
+# The escape sequences of ECMA-48: control sequences such as colours, operating system commands such as titles and
+# links, and the short ones. The first two may be cut off by the end of the text.
+_ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*(?:[@-~]|\Z)|\][^\a\x1b\n]*\a?|[ -/]*[0-~]|\Z)")
+# Moves the cursor to the first column, like a carriage return.
+_FIRST_COLUMN = re.compile(r"\x1b\[[01]?G")
+_BACKSPACES = re.compile(r"(\x08+)")
+
+
+def plain_text(text: str) -> str:
+    """Removes escape sequences, and keeps only the last state of a line that was redrawn, such as a progress bar."""
+    lines = _ESCAPE.sub("", _FIRST_COLUMN.sub("\r", text)).split("\n")
+    return "\n".join(_last_state(line) if "\r" in line or "\b" in line else line for line in lines)
+
+
+def _last_state(line: str) -> str:
+    shown: list[str] = []
+    for part in _BACKSPACES.split(next((one for one in reversed(line.split("\r")) if one.strip()), "")):
+        if part.startswith("\b"):
+            del shown[-len(part) :]
+        else:
+            shown += part
+    return "".join(shown)
