@@ -56,9 +56,12 @@ _FORMS = (
 # The same secrets, unfinished at the end of a text. They match only after their public prefix, so that ordinary text
 # which ends in "w" or "-" is not held back.
 _UNFINISHED_FORMS = (
-    re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z"),
-    re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z"),
-    re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
+    (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z")),
+    ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z")),
+    (
+        "PRIVATE KEY-----",
+        re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
+    ),
 )
 # `TextMask` holds back at most this many characters. An RSA key of 16,384 bits has about 13,000.
 LONGEST_SECRET = 16 * 1024
@@ -206,13 +209,14 @@ class TextMask:
 
 def _start_of_possible_secret(text: str) -> int:
     """Returns the first position from which the rest of the text may be the beginning of a secret."""
-    matches = [form.search(text, max(len(text) - LONGEST_SECRET, 0)) for form in _UNFINISHED_FORMS]
+    earliest = max(len(text) - LONGEST_SECRET, 0)
+    matches = [form.search(text, earliest) for literal, form in _UNFINISHED_FORMS if literal in text]
     for spelling in _registered_spellings():
         if text.endswith("\n") and "\n" not in spelling.text:
             continue
         longest = _LONGEST_LABEL + len(spelling.text) * _LONGEST_ESCAPE
         matches.append(_unfinished_pattern(spelling).search(text, max(len(text) - longest, 0)))
-    return min((match.start(1) for match in matches if match), default=len(text))
+    return min([len(text), *[match.start(1) for match in matches if match]]) if matches else len(text)
 
 
 class StreamMask:

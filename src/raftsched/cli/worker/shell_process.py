@@ -17,6 +17,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,6 +47,8 @@ _CANCELS_AT_EXIT = 3
 _SUPERVISOR = str(Path(__file__).with_name("supervisor.py"))
 
 _CHUNK_BYTES = 65_536
+# Reads are joined up to this size, so that single bytes do not each take an object.
+_SMALL_CHUNK_BYTES = 4_096
 # After masking, the worker only collects a command's output for this many times as long as the masking took.
 _MASKING_PAUSE_FACTOR = 10
 # If masking falls further behind than this, output is skipped. The margin is for what is left out after a gap.
@@ -317,8 +320,8 @@ class _Output:
         self._head = bytearray()
         # How many more bytes go to `_head`, from which nothing is dropped.
         self._head_room = KEPT_HEAD_BYTES + self._mask.longest + masking.LONGEST_SECRET
-        self._unmasked = bytearray()
-        self._dropped = 0
+        self._unmasked: deque[bytes] = deque()
+        self._unmasked_bytes = self._dropped = 0
         # Set during a pause in masking.
         self._pause: asyncio.TimerHandle | None = None
         self.read_end, self.write_end = os.pipe()
@@ -355,7 +358,7 @@ class _Output:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._ended.wait(), _OUTPUT_GRACE_S)
         # Catch up here, because `__exit__` cannot yield to the event loop.
-        for _ in range((len(self._head) + len(self._unmasked)) // _CHUNK_BYTES):
+        for _ in range((len(self._head) + self._unmasked_bytes) // _CHUNK_BYTES):
             self._mask_chunk()
             await asyncio.sleep(0)
 
@@ -369,12 +372,20 @@ class _Output:
             return
         room, self._head_room = self._head_room, max(self._head_room - len(chunk), 0)
         self._head += chunk[:room]
-        self._unmasked += chunk[room:]
-        if (excess := len(self._unmasked) - _MAX_UNMASKED_BYTES - 2 * self._mask.longest) > 0:
-            del self._unmasked[:excess]
-            self._dropped += excess
+        if len(chunk) > room:
+            self._collect(chunk[room:])
         if self._pause is None:
             self._mask_and_pause()
+
+    def _collect(self, chunk: bytes) -> None:
+        """Appends to `_unmasked`, and drops its surplus. A flood passes through here without being copied."""
+        chunks = self._unmasked
+        self._unmasked_bytes += len(chunk)
+        chunks.append(chunks.pop() + chunk if chunks and len(chunks[-1]) < _SMALL_CHUNK_BYTES else chunk)
+        while self._unmasked_bytes - len(chunks[0]) >= _MAX_UNMASKED_BYTES + 2 * self._mask.longest:
+            dropped = len(chunks.popleft())
+            self._unmasked_bytes -= dropped
+            self._dropped += dropped
 
     def _mask_and_pause(self) -> None:
         self._pause = None
@@ -385,19 +396,20 @@ class _Output:
             self._pause = self._loop.call_later(pause_s, self._mask_and_pause)
 
     def _mask_chunk(self) -> None:
-        if self._dropped and not self._head:
-            self._skip()
-        source = self._head or self._unmasked
-        chunk = bytes(source[:_CHUNK_BYTES])
-        del source[:_CHUNK_BYTES]
+        chunk = bytes(self._head[:_CHUNK_BYTES])
+        del self._head[:_CHUNK_BYTES]
+        if not chunk:
+            while self._unmasked and len(chunk) < _CHUNK_BYTES:
+                chunk += self._unmasked.popleft()
+            self._unmasked_bytes -= len(chunk)
+            if self._dropped:
+                # The rest of a character belongs to the gap.
+                whole = chunk[:3].lstrip(CONTINUATION_BYTES) + chunk[3:]
+                self._skip(self._dropped + len(chunk) - len(whole) + self._mask.skip())
+                chunk, self._dropped = whole, 0
         self._add(self._mask.feed(chunk))
 
-    def _skip(self) -> None:
-        # The rest of a character belongs to the gap.
-        start = self._unmasked[:3]
-        partial = len(start) - len(start.lstrip(CONTINUATION_BYTES))
-        del self._unmasked[:partial]
-        gap_bytes, self._dropped = self._dropped + partial + self._mask.skip(), 0
+    def _skip(self, gap_bytes: int) -> None:
         self.seen += gap_bytes
         self.tail.clear()
         self._on_gap(gap_bytes)
