@@ -38,17 +38,20 @@ type ackBuffer struct {
 
 func (b *ackBuffer) isFull() bool { return b.unsent.bytes+b.resends.bytes >= fullBytes }
 
-// report is the outcome of an attempt. If ended is zero, it is only a progress report.
+// report is the outcome of an attempt. If ended is zero, it has only progress or output.
 type report struct {
 	lease    *lease
 	ended    time.Time
 	result   encoded
 	failure  *pb.Failure
 	progress *pb.ProgressReport
+	// output has only the fields about the output.
+	output *pb.Note
 }
 
 func (r *report) bytes() int {
-	return len(r.result.bytes) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
+	return len(r.result.bytes) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage()) +
+		len(r.output.GetOutputHead()) + len(r.output.GetOutput())
 }
 
 type reportQueue struct {
@@ -65,7 +68,7 @@ func (q *reportQueue) push(r *report) {
 	}
 }
 
-// take removes the reports for one exchange: successes and progress for its Ack, and failures for its Fail.
+// take removes the reports for one exchange: successes and notes for its Ack, and failures for its Fail.
 func (q *reportQueue) take() (acks, failures []*report) {
 	count, bytes := 0, 0
 	acks = make([]*report, 0, min(len(q.reports), maxReports))
@@ -166,8 +169,11 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 	byToken := map[uint64]*pb.Completed{}
 	for _, r := range reports {
 		l := r.lease
-		if r.progress != nil {
-			notes = append(notes, &pb.Note{Token: l.Token, ExecutionId: l.ID, Progress: r.progress})
+		if r.progress != nil || r.output != nil {
+			notes = append(notes, &pb.Note{
+				Token: l.Token, ExecutionId: l.ID, Progress: r.progress, OutputKind: r.output.GetOutputKind(),
+				OutputHead: r.output.GetOutputHead(), OmittedBytes: r.output.GetOmittedBytes(), Output: r.output.GetOutput(),
+			})
 		}
 		if r.failure != nil {
 			failures = append(failures, r.failure)

@@ -96,6 +96,7 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	s.locked(func() {
 		s.finish(l, result, err)
 		l.returned = true
+		s.keepForViewers(l)
 		s.releaseIfStopped(l)
 		s.wakeForReports()
 		if l.failed == nil || s.OnError == nil {
@@ -114,10 +115,11 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	}
 }
 
-// finish adds an attempt's outcome to the ack buffer. If the lease has already ended, it adds only the progress.
+// finish adds an attempt's outcome to the ack buffer. If the lease has already ended, it adds only progress and output.
 func (s *session) finish(l *lease, result encoded, err error) {
 	if l.ended {
 		s.queueProgress(l)
+		s.queueOutput(l)
 		return
 	}
 	l.ended, l.sentProgress = true, l.progress.Load()
@@ -141,6 +143,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 			s.noteFailure(l, err)
 		}
 	}
+	outcome.output = l.closingNote(outcome.failure)
 	s.unsent.push(outcome)
 }
 

@@ -46,6 +46,11 @@ type Execution struct {
 	progress atomic.Pointer[pb.ProgressReport]
 	reports  atomic.Uint64
 	flow     atomic.Pointer[flow]
+	// output is nil until the handler asks for a writer, or returns.
+	output             atomic.Pointer[output]
+	keepsSuccessOutput atomic.Bool
+	// keepsLongOutput means that the cluster stores both ends of the output, and checkpoints.
+	keepsLongOutput bool
 	// ctx ends when the worker stops the handler. Unlike the handler's context, no middleware can replace it.
 	ctx context.Context
 	// hasJournal means that the cluster keeps a journal under this lease, and hasEntries that earlier runs have used it.

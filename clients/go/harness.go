@@ -89,6 +89,21 @@ func (h *Harness) Progress() *pb.ProgressReport {
 	return h.latest.progress.Load()
 }
 
+// Output returns what the latest attempt has written to [Execution.Output] so far, whatever its outcome. As in a
+// worker, secrets are masked, and the middle of a long output is omitted.
+func (h *Harness) Output() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.latest == nil || h.latest.writtenOutput() == nil {
+		return ""
+	}
+	note := h.latest.writtenOutput().note(pb.OutputKind_OUTPUT_KIND_FINAL)
+	if note.OmittedBytes == 0 {
+		return note.Output
+	}
+	return fmt.Sprintf("%s\n[%d bytes omitted]\n%s", note.OutputHead, note.OmittedBytes, note.Output)
+}
+
 // Failure describes the latest attempt's error as a cluster would see it: its class, its delay, and whether it is
 // permanent or a snooze. It is nil after a success.
 func (h *Harness) Failure() *pb.Failure {

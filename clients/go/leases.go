@@ -87,6 +87,7 @@ type lease struct {
 	startedOver  *stream
 	sentProgress *pb.ProgressReport
 	progressDue  time.Duration
+	sentOutput
 }
 
 func (l *lease) timedOut() bool { return !l.deadline.IsZero() && !time.Now().Before(l.deadline) }
@@ -139,6 +140,8 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			smallResult:  !message.AllowsLargeResults,
 			hasJournal:   message.HasJournals,
 			hasEntries:   message.JournalEntries[id] > 0,
+
+			keepsLongOutput: message.KeepsLongOutput,
 		}}
 		// Without a claim, the snooze for an unknown handler uses up no attempt.
 		if kind.AtMostOnceGraceMs > 0 && s.handlers[l.Handler] != nil {
@@ -198,6 +201,7 @@ func (s *session) abandon(l *lease, cause error) bool {
 		l.stop(cause)
 		s.lingering[l] = uptime()
 		s.queueProgress(l)
+		s.queueOutput(l)
 	}
 	s.forget(l)
 	return true
@@ -324,13 +328,14 @@ func (s *session) queueProgress(l *lease) {
 	}
 }
 
-// checkLeases enforces the run timeouts of running handlers, queues their progress reports, and finds those that
-// are due for Started.
+// checkLeases enforces the run timeouts of running handlers, queues their progress reports and checkpoints, and finds
+// those that are due for Started.
 func (s *session) checkLeases(now time.Duration) {
 	maps.DeleteFunc(s.declined, func(_ leaseKey, at time.Duration) bool { return now-at > declinedFor })
 	clear(s.unannounced)
 	s.unannounced, s.longRunning = s.unannounced[:0], len(s.lingering)
 	clock := time.Now()
+	var checkpoints []*lease
 	for _, l := range s.byID {
 		if l.stop == nil || l.ended {
 			continue
@@ -345,6 +350,9 @@ func (s *session) checkLeases(now time.Duration) {
 		if now >= l.progressDue && s.valid(now) {
 			s.queueProgress(l)
 		}
+		if l.needsCheckpoint(clock) {
+			checkpoints = append(checkpoints, l)
+		}
 		if !l.deadline.IsZero() {
 			s.checkBy(now + l.deadline.Sub(clock))
 		}
@@ -356,6 +364,7 @@ func (s *session) checkLeases(now time.Duration) {
 			s.unannounced = append(s.unannounced, l)
 		}
 	}
+	s.queueCheckpoints(checkpoints, now)
 }
 
 // addStarted adds the Started messages for the handlers that are still running.

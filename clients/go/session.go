@@ -64,6 +64,7 @@ type session struct {
 
 	leases
 	ackBuffer
+	outputReports
 	watchdog
 	renewals
 	stats handlerStats
@@ -190,6 +191,7 @@ func (s *session) step(now time.Duration) {
 	}
 	s.checkBy(s.checkAt)
 	s.checkStreams(now)
+	s.expireOutputs(now)
 	s.startWaiting()
 	s.flush(now)
 }
@@ -231,6 +233,10 @@ func (s *session) lose(reason string) {
 	}
 	s.id, s.cluster, s.validUntil, s.streams, s.hasAbandoned = 0, "", 0, nil, false
 	s.unsent, s.resends = reportQueue{}, reportQueue{}
+	// The output of the stopped handlers is sent in the next session, when they return.
+	for l := range s.lingering {
+		l.finalSize = 0
+	}
 	clear(s.byID)
 	clear(s.batches)
 	clear(s.declined)

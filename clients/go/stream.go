@@ -175,6 +175,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	hello := &pb.Hello{
 		Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)),
 		SendsReceipts: true, UsesExchanges: true, AcceptsLargePayloads: true, UsesFragments: true, ClaimsStarts: true,
+		ServesOutput: true,
 	}
 	s.locked(func() {
 		hello.Session, hello.ClusterId = s.id, s.cluster
@@ -239,6 +240,8 @@ func (s *session) receive(st *stream, message *pb.ServerMessage) {
 		s.onBatch(st, message.LeaseBatch)
 	case *pb.ServerMessage_CancelExecution:
 		s.onCancel(st, message.CancelExecution)
+	case *pb.ServerMessage_OutputRequest:
+		s.onOutputRequest(st, message.OutputRequest)
 	case *pb.ServerMessage_Confirm:
 		s.onConfirm(st, message.Confirm)
 	case *pb.ServerMessage_Renewed:

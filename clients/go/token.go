@@ -22,6 +22,8 @@ type tokenSource struct {
 	read  time.Time
 	// earlier holds the latest tokens that the file has replaced, which stay masked.
 	earlier []string
+	// spelled caches the result of spellings. It is nil after the token has changed.
+	spelled []spelling
 	// unreadable means that the last reload has failed, and that this has been logged.
 	unreadable bool
 }
@@ -76,7 +78,7 @@ func (s *tokenSource) get() string {
 		}
 		if s.unreadable = err != nil; err == nil && token != s.token {
 			s.earlier = append(s.earlier[max(0, len(s.earlier)+1-maxEarlierTokens):], s.token)
-			s.token = token
+			s.token, s.spelled = token, nil
 		}
 	}
 	return s.token

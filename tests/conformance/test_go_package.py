@@ -13,7 +13,9 @@ from tests.unit.pages import ROOT, code_blocks
 
 README = ROOT / "clients" / "go" / "README.md"
 # The examples after the quick start leave out their imports.
-EXAMPLE_IMPORTS = "context encoding/json errors log os os/signal syscall testing time raftsched raftsched/raftschedv1"
+EXAMPLE_IMPORTS = (
+    "context encoding/json errors log os os/exec os/signal syscall testing time raftsched raftsched/raftschedv1"
+)
 
 
 @pytest.fixture(scope="module")

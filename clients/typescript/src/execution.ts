@@ -1,5 +1,6 @@
 /** The object that a handler receives: the execution's metadata, and the calls that the handler makes for it. */
 
+import { format, types } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
@@ -119,6 +120,22 @@ export class Execution {
     const sequence = (this.#attempt.progress?.sequence ?? 0n) + 1n;
     const report = { value: encoded, total, message: mask(String(message)).slice(0, 1_000), sequence };
     this.#attempt.report(create(ProgressReportSchema, report));
+  }
+
+  /**
+   * Writes a line to the attempt's output, formatted as by `console.log`. Viewers see the output while the handler
+   * runs. If the attempt fails or is stopped, the cluster keeps its first 16 KiB and its last 48 KiB; see also the
+   * option `keepSuccessOutput`. Secrets are masked as in errors. After the handler has ended, this does nothing.
+   */
+  log(...values: unknown[]): void {
+    this.#attempt.write(`${format(...values)}\n`);
+  }
+
+  /** Like `log`, for text or UTF-8 that is written as it is. A character may be split between two calls. */
+  write(data: string | Uint8Array): void {
+    if (typeof data !== "string" && !types.isUint8Array(data))
+      throw invalid("data", "must be a string or a Uint8Array; `log` takes other values");
+    this.#attempt.write(data);
   }
 
   /** Returns the latest progress value that an earlier attempt reported, if any. Pass `json()` as the decoder. */
@@ -266,6 +283,7 @@ export interface AttemptState {
   /** Returns the same Flow at every call. */
   openFlow(): Flow;
   report(progress: ProgressReport): void;
+  write(data: string | Uint8Array): void;
 }
 
 /** What an execution needs from the cluster. In a handler's test, it is kept in memory. */

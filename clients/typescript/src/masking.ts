@@ -1,35 +1,88 @@
 /**
- * Masks secrets in errors and log lines: the process's own access tokens, and whatever has the form of an access token,
- * a webhook secret or a private key. Text is masked before it is truncated, because a part of a secret would not match.
+ * Masks secrets in errors, output and log lines: the process's own access tokens, and whatever has the form of an
+ * access token, a webhook secret or a private key. Text is masked before it is truncated, because a part of a secret
+ * would not match.
  */
 
 const MASK = "***";
+/** The secrets that are recognized by their form. `unfinished` matches one that the end of the text may have cut. */
 const FORMS = [
-  /rst_[0-9a-f]{32,}/g,
-  /whsec_[A-Za-z0-9+/]{32,}=*/g,
-  /-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*KEY-----)?/g,
+  { start: "rst_", whole: /rst_[0-9a-f]{32,}/g, unfinished: /rst_[0-9a-f]*$/ },
+  { start: "whsec_", whole: /whsec_[A-Za-z0-9+/]{32,}=*/g, unfinished: /whsec_[A-Za-z0-9+/]*=*$/ },
+  {
+    start: "-----BEGIN ",
+    whole:
+      /-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*KEY-----)?/g,
+    unfinished: /-----BEGIN [A-Z ]*(?:-{0,4}|PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}[A-Z ]*-{0,4})?)$/,
+  },
 ];
+/** Output is held back for at most this long a secret. A private key of 16,384 bits fits. */
+const LONGEST_SECRET = 16 << 10;
+/** A shorter beginning of a secret reveals too little to be masked. */
+const REVEALING_LENGTH = 8;
 /** A token that could be ordinary text is masked only after "Bearer ". Elsewhere, the gaps would reveal it. */
 const ORDINARY = /^(.{0,7}|[A-Za-z][a-z]{0,14}|[A-Z]{0,15}|[0-9]{0,15})$/;
 const MAX_TOKENS = 256;
 
 /** The tokens in use, and earlier ones. The most recently registered is last. */
 const tokens = new Set<string>();
+/** Each way to write one of the tokens, with the text that replaces it. */
+const spellings = new Map<string, string>();
 
 export function registerToken(token: string): void {
-  tokens.delete(token);
+  const isKnown = tokens.delete(token);
   if (token) tokens.add(token);
   if (tokens.size > MAX_TOKENS) tokens.delete(tokens.values().next().value as string);
+  if (isKnown || !token) return;
+  spellings.clear();
+  // Longer tokens come first, because one token may contain another.
+  for (const one of [...tokens].sort((one, other) => other.length - one.length)) {
+    const label = ORDINARY.test(one) ? "Bearer " : "";
+    for (const spelling of [one, encodeURIComponent(one), JSON.stringify(one).slice(1, -1)]) {
+      spellings.set(label + spelling, label + MASK);
+    }
+  }
 }
 
 export function mask(text: string): string {
   let masked = text;
-  // Longer tokens come first, because one token may contain another.
-  for (const token of [...tokens].sort((one, other) => other.length - one.length)) {
-    const label = ORDINARY.test(token) ? "Bearer " : "";
-    for (const spelling of [token, encodeURIComponent(token), JSON.stringify(token).slice(1, -1)]) {
-      masked = masked.replaceAll(label + spelling, label + MASK);
-    }
+  for (const [spelling, replacement] of spellings) masked = masked.replaceAll(spelling, replacement);
+  return FORMS.reduce((rest, { whole }) => rest.replace(whole, MASK), masked);
+}
+
+/**
+ * Returns the position from which a text may yet become a secret, if more is appended. No secret spans that position,
+ * so the text before it can be masked by itself.
+ */
+export function unfinishedAt(fullText: string): number {
+  const text = fullText.slice(-LONGEST_SECRET);
+  const spans: [start: number, end: number][] = [];
+  let cut = text.length;
+  for (const spelling of spellings.keys()) {
+    cut = Math.min(cut, startOfPrefix(text, spelling));
+    for (let at = text.indexOf(spelling); at >= 0; at = text.indexOf(spelling, at + 1))
+      spans.push([at, at + spelling.length]);
   }
-  return FORMS.reduce((rest, form) => rest.replace(form, MASK), masked);
+  for (const { start, whole, unfinished } of FORMS) {
+    cut = Math.min(cut, startOfPrefix(text, start));
+    if (!text.includes(start)) continue;
+    cut = Math.min(cut, unfinished.exec(text)?.index ?? cut);
+    for (const { index, 0: secret } of text.matchAll(whole)) spans.push([index, index + secret.length]);
+  }
+  for (const [start, end] of spans.sort(([one], [other]) => other - one)) if (start < cut && cut < end) cut = start;
+  return fullText.length - text.length + cut;
+}
+
+/** Masks the text from `unfinishedAt` on, when nothing more follows. It may be a secret that was cut off. */
+export function maskUnfinished(text: string): string {
+  const masked = mask(text);
+  return masked === text && text.length >= REVEALING_LENGTH ? MASK : masked;
+}
+
+/** Returns the first position from which the rest of the text is a proper prefix of the secret. */
+function startOfPrefix(text: string, secret: string): number {
+  const first = secret.charAt(0);
+  let at = text.indexOf(first, text.length - secret.length + 1);
+  while (at >= 0 && !secret.startsWith(text.slice(at))) at = text.indexOf(first, at + 1);
+  return at < 0 ? text.length : at;
 }

@@ -1,7 +1,7 @@
 /** A task: the one definition of a handler's name, types and job options, which senders and workers share. */
 
 import { JOB_OPTIONS, type JobOptions } from "./job-options.js";
-import { checkOptions, checkType } from "./options.js";
+import { checkOptions, checkType, type Shape } from "./options.js";
 import { type Decoder, json } from "./values.js";
 
 export type SendOptions = Omit<JobOptions, "payload">;
@@ -12,7 +12,11 @@ export interface HandlerOptions {
    * Otherwise these mistakes only cause a warning. Steps, spawns and waits then need cluster level 5. Default: false.
    */
   strict?: boolean;
+  /** Keeps the output of a successful attempt too; see `Execution.log`. Default: false. */
+  keepSuccessOutput?: boolean;
 }
+
+export const HANDLER_OPTIONS: Shape<HandlerOptions> = { strict: "a boolean", keepSuccessOutput: "a boolean" };
 
 /** Describes jobs with a payload of type `P` and a result of type `R`. */
 export interface Task<P, R = unknown> extends Readonly<HandlerOptions> {
@@ -42,9 +46,15 @@ export interface TaskOptions<P, R> extends Omit<SendOptions, "key">, HandlerOpti
  */
 export function task<P = void, R = unknown>(handler: string, options: TaskOptions<P, R> = {}): Task<P, R> {
   checkType("handler", handler, "a string");
-  checkOptions(options, { ...JOB_OPTIONS, payload: "a function", result: "a function", strict: "a boolean" });
-  const { payload = json<P>(), result = json<R>(), key, strict, ...defaults } = options;
-  const common = { handler, payload, result, ...(strict && { strict }) };
+  checkOptions(options, { ...JOB_OPTIONS, ...HANDLER_OPTIONS, payload: "a function", result: "a function" });
+  const { payload = json<P>(), result = json<R>(), key, strict, keepSuccessOutput, ...defaults } = options;
+  const common = {
+    handler,
+    payload,
+    result,
+    ...(strict && { strict }),
+    ...(keepSuccessOutput && { keepSuccessOutput }),
+  };
   if (typeof key === "function") return { ...common, defaults, keyOf: key };
   return { ...common, defaults: key === undefined ? defaults : { ...defaults, key } };
 }

@@ -1,4 +1,4 @@
-/** The ack buffer: holds outcomes and progress reports, and resends them until a node has confirmed them. */
+/** The ack buffer: holds outcomes, progress and output, and resends them until a node has confirmed them. */
 
 import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
@@ -43,7 +43,7 @@ class ReportQueue {
     this.reports.push(report);
   }
 
-  /** Removes the reports for one exchange: successes and progress for its Ack, and failures for its Fail. */
+  /** Removes the reports for one exchange: successes and notes for its Ack, and failures for its Fail. */
   take(): Report[][] {
     const most = Math.min(this.reports.length, MAX_PER_MESSAGE);
     let [count, bytes] = [0, 0];
@@ -96,6 +96,12 @@ export class AckBuffer {
   /** The number of reports that wait because the cluster is behind with its confirmations. */
   backlog(home: Stream): number {
     return this.#resends.reports.length + (this.#takesReports(home) ? 0 : this.#unsent.reports.length);
+  }
+
+  /** Counts the matching reports that no node has confirmed, whether they were sent or not. */
+  count(matches: (report: Report) => boolean): number {
+    const lists = [this.#unsent, this.#resends, ...this.#unconfirmed.values()];
+    return lists.reduce((sum, { reports }) => sum + reports.filter(matches).length, 0);
   }
 
   isSlow(stream: Stream): boolean {

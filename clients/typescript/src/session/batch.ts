@@ -34,6 +34,7 @@ export class Batch {
     | "hasJournals"
     | "journalEntries"
     | "allowsLargeResults"
+    | "keepsLongOutput"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   readonly #hasAnyEntries: boolean;

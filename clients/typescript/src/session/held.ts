@@ -1,6 +1,6 @@
 /** The session thread's records of the leases that the worker holds. `Leases` creates them. */
 
-import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
+import type { Note, ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Batch, IdKey } from "./batch.js";
 import type { LeaseStates, Outcome } from "./shared.js";
 import type { Stream } from "./stream.js";
@@ -24,7 +24,11 @@ export interface Lease extends Outcome {
   progress?: ProgressReport;
   sentProgress?: ProgressReport;
   progressDueMs?: number;
+  /** The output that goes with the outcome. */
+  note?: OutputNote;
 }
+
+export type OutputNote = Partial<Pick<Note, "outputKind" | "outputHead" | "omittedBytes" | "output">>;
 
 /** The executions of one LeaseBatch. */
 export interface HeldBatch {

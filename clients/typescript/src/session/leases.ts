@@ -6,9 +6,10 @@ import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { type Batch, type IdKey, keyOf } from "./batch.js";
 import { nowMs } from "./clock.js";
 import type { HeldBatch, Lease } from "./held.js";
+import { Outputs } from "./outputs.js";
 import { allowedWaitMs, MAX_WAIT_MS, MIN_STALL_MS, MIN_WAIT_MS, type Prefetch } from "./prefetch.js";
 import { groupBy } from "./reports.js";
-import { LeaseStates, type Outcome, type Returned, State, type ToHandlers } from "./shared.js";
+import { LeaseStates, type Outcome, type OutputMessage, type Returned, State, type ToHandlers } from "./shared.js";
 import type { Outgoing, Stream } from "./stream.js";
 
 const PROGRESS_INTERVAL_MS = 1_000;
@@ -28,6 +29,7 @@ const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
 
 export class Leases {
   readonly ackBuffer = new AckBuffer((lease) => this.#forget(lease));
+  readonly outputs = new Outputs(this.ackBuffer);
   /** The leases whose handlers hold a slot, by serial number, including leases that have ended. */
   readonly running = new Map<number, Lease>();
   /** The handlers that had run for `MAX_WAIT_MS` at the last check. Their slots get no prefetch. */
@@ -152,13 +154,20 @@ export class Leases {
     if (lease) lease.progress = progress;
   }
 
+  onOutput(message: OutputMessage): void {
+    this.#advance();
+    this.outputs.onFirstWrite(this.running.get(message.serial) as Lease, message);
+  }
+
   onReturned(serial: number, outcome: Returned): void {
     this.#advance();
     const lease = this.running.get(serial) as Lease;
     const isReleased = lease.stoppedMs && !outcome.failure?.snooze;
     this.running.delete(serial);
     if (outcome.isLeaseOver) this.#abandon(lease, "LEASE_LOST");
+    if (outcome.output) this.outputs.onHandlerEnd(lease, outcome.output);
     this.#onHandlerEnd(lease, isReleased ? { failure: failureOf(new Shutdown()) } : outcome);
+    if (outcome.output) this.outputs.retire(lease, outcome.output);
   }
 
   /** Catches up with what the handler thread has written to shared memory. */
@@ -225,6 +234,7 @@ export class Leases {
     this.#hasAbandoned = false;
     const unconfirmed = this.#byId.size;
     for (const collection of [this.#byId, this.#batches, this.#declined, this.ackBuffer]) collection.clear();
+    this.outputs.onSessionLost();
     return unconfirmed;
   }
 
@@ -249,8 +259,9 @@ export class Leases {
   }
 
   /**
-   * Enforces the run timeouts of running handlers, queues their progress reports, and queues Started for those that
-   * have run for `startedAfterMs`. After a lapse it queues nothing, because reports would pile up during an outage.
+   * Enforces the run timeouts of running handlers, queues their progress reports and checkpoints, and queues Started
+   * for those that have run for `startedAfterMs`. After a lapse it queues nothing, because reports would pile up during
+   * an outage.
    */
   check(streams: readonly Stream[], startedAfterMs: number, hasLapsed = false): void {
     const now = nowMs();
@@ -274,6 +285,7 @@ export class Leases {
       }
       if (!streams.includes(lease.startedOver as Stream) && ranMs >= startedAfterMs) this.#unannounced.push(lease);
     }
+    if (!hasLapsed) this.outputs.queueCheckpoints();
   }
 
   /** Adds the Started messages for the handlers that are still running. */
@@ -365,6 +377,7 @@ export class Leases {
     lease.ended = true;
     lease.result = outcome?.result;
     lease.failure = outcome?.failure;
+    this.outputs.addNote(lease);
     this.ackBuffer.add(lease);
   }
 
@@ -390,6 +403,7 @@ export class Leases {
     lease.ended = true;
     this.#forget(lease);
     this.#stop(lease, reason);
+    this.outputs.reportStopped(lease);
   }
 
   #forget(lease: Lease): void {

@@ -14,15 +14,16 @@ import {
 import type { Lease } from "./held.js";
 import { Writer } from "./writer.js";
 
-/** The outcome of an attempt. An ended lease is its own report. With `isInterim`, it is only a progress report. */
+/** The outcome of an attempt. An ended lease is its own report. With `isInterim`, it has only progress or output. */
 export type Report = Readonly<Lease> & { isInterim?: true };
 
 const writer = new Writer();
 
 /** The approximate size of a report's variable parts. */
-export function sizeOf({ batch, index, result, failure, progress }: Report): number {
+export function sizeOf({ batch, index, result, failure, progress, note }: Report): number {
   const outcome = result?.data.length ?? failure?.error.length ?? batch.states.resultSize(index);
-  return progress ? outcome + progress.value.length + progress.message.length : outcome;
+  const output = note ? Buffer.byteLength(note.outputHead ?? "") + Buffer.byteLength(note.output ?? "") : 0;
+  return outcome + output + (progress ? progress.value.length + progress.message.length : 0);
 }
 
 /** Either all of the reports are failures, or none is. */
@@ -31,10 +32,10 @@ export function messageOf(sequence: bigint, reports: Report[]): Buffer {
   const { field } = isFail ? FailSchema : AckSchema;
   writer.nested(WorkerMessageSchema.field[isFail ? "fail" : "ack"], () => {
     writer.tag(field.sequence, WireType.Varint).varint(Number(sequence));
-    for (const { batch, key, progress } of reports.filter((report) => report.progress)) {
+    for (const { batch, key, progress, note } of reports.filter((report) => report.progress || report.note)) {
       writer.bytes(
         field.notes,
-        toBinary(NoteSchema, create(NoteSchema, { token: batch.token, executionId: BigInt(key), progress })),
+        toBinary(NoteSchema, create(NoteSchema, { token: batch.token, executionId: BigInt(key), progress, ...note })),
       );
     }
     if (isFail) for (const report of reports) writer.nested(FailSchema.field.failures, () => writeFailure(report));

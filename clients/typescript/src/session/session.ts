@@ -118,6 +118,7 @@ export class Session {
 
   #onHandlerMessage(message: ToSession): void {
     if (message.kind === "drain") this.#drain.abort();
+    if (message.kind === "output") this.#leases.onOutput(message);
     if ("progress" in message && message.progress) this.#leases.onProgress(message.serial, message.progress);
     if (message.kind === "returned") this.#leases.onReturned(message.serial, message);
     this.#changed();
@@ -205,7 +206,16 @@ export class Session {
     if (!session) this.#opening = response;
     const { name: worker, queues, handlers } = this.#settings;
     const abilities = { sendsReceipts: true, usesExchanges: true, acceptsLargePayloads: true, usesFragments: true };
-    const hello = { worker, queues, session, clusterId, handlers, claimsStarts: true, ...abilities };
+    const hello = {
+      worker,
+      queues,
+      session,
+      clusterId,
+      handlers,
+      claimsStarts: true,
+      servesOutput: true,
+      ...abilities,
+    };
     stream.add({ case: "hello", value: hello });
     stream.sendParts();
     const error = await stream.ended;
@@ -248,6 +258,8 @@ export class Session {
     } else if (kind === "cancelExecution") {
       const begun = this.#leases.onCancel(value);
       if (value.question) stream.add({ case: "cancelAnswer", value: { question: value.question, begun } });
+    } else if (kind === "outputRequest") {
+      stream.add({ case: "outputChunk", value: this.#leases.outputs.chunkFor(value) });
     } else if (kind === "fragmentReceipt") {
       this.#leases.ackBuffer.restartTimeouts(stream);
     } else if (kind === "confirm") {
@@ -349,6 +361,7 @@ export class Session {
   #tick(): void {
     this.#publishValidity();
     this.#leases.collect();
+    this.#leases.outputs.expire();
     this.#stuckError ??= this.#watchdog.tick([...this.#leases.running.values()]);
     if (this.#stuckError) this.#drain.abort();
     const token = this.#dialer.token();

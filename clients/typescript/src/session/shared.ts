@@ -9,6 +9,7 @@ import type { RaftschedError } from "../errors.js";
 import type { FailureReport, StopReason } from "../failures.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Encoded } from "../values.js";
+import type { OutputText } from "./output-buffer.js";
 
 /** The interval of the session thread's timer, and of the handler thread's. */
 export const TICK_MS = 50;
@@ -47,9 +48,18 @@ export interface BatchMessage {
 }
 
 /** With `isLeaseOver`, the cluster has refused the start claim because the lease has ended, and nothing is reported. */
-export type Returned = Outcome & { isLeaseOver?: true };
+export type Returned = Outcome & { isLeaseOver?: true; output?: OutputText };
+
+/** Announces the OutputBuffer of a handler that has written its first text. Its end comes as "returned". */
+export interface OutputMessage {
+  kind: "output";
+  serial: number;
+  memory: SharedArrayBuffer;
+  keepsSuccess: boolean;
+}
 
 export type ToSession =
+  | OutputMessage
   | { kind: "progress"; serial: number; progress: ProgressReport }
   | ({ kind: "returned"; serial: number; progress?: ProgressReport } & Returned)
   | { kind: "wake" }

@@ -6,8 +6,10 @@ import { ExecutionStopped, Shutdown, type StopReason } from "../failures.js";
 import { Flow } from "../flow/flow.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Batch } from "../session/batch.js";
+import type { OutputBuffer } from "../session/output-buffer.js";
 import type { LeaseStates } from "../session/shared.js";
 import type { Handlers } from "./handlers.js";
+import { OutputWriter } from "./output-writer.js";
 
 /** A batch that has reached the handler thread. `next` is the index of the first lease that it has not tried to begin. */
 export interface Arrival {
@@ -22,6 +24,7 @@ interface Owner {
   readonly handlers: Handlers;
   readonly isDraining: boolean;
   onProgress(attempt: Attempt): void;
+  onOutput(attempt: Attempt, text: string): void;
 }
 
 export class Attempt implements AttemptState {
@@ -34,6 +37,10 @@ export class Attempt implements AttemptState {
   readonly hasEntries: boolean;
   progress?: ProgressReport;
   flow?: Flow;
+  /** Has the output from its first text on. The runner sets it, and reuses it after the handler's end. */
+  outputBuffer?: OutputBuffer;
+  #writer?: OutputWriter;
+  #hasEnded = false;
   /** Why the handler was first stopped. */
   stopped?: ExecutionStopped;
   /** The controllers are made at their first use, because one costs as much as the rest of a short execution. */
@@ -85,6 +92,17 @@ export class Attempt implements AttemptState {
   report(progress: ProgressReport): void {
     this.progress = progress;
     this.owner.onProgress(this);
+  }
+
+  write(data: string | Uint8Array): void {
+    if (this.#hasEnded) return;
+    this.#writer ??= new OutputWriter((text) => this.owner.onOutput(this, text));
+    this.#writer.write(data);
+  }
+
+  endOutput(): void {
+    this.#hasEnded = true;
+    this.#writer?.end();
   }
 
   stop(reason: StopReason): void {

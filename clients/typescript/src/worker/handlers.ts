@@ -25,6 +25,7 @@ export interface Handler {
   payload: Decoder<unknown>;
   result?: Decoder<unknown>;
   strict?: boolean;
+  keepSuccessOutput?: boolean;
   run(payload: unknown, execution: Execution): unknown;
 }
 

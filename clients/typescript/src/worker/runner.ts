@@ -7,6 +7,7 @@ import type { Backend } from "../execution.js";
 import { ExecutionStopped, failureOf, Shutdown, type StopReason, Suspended, unwrapShutdown } from "../failures.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "../session/batch.js";
+import { OutputBuffer } from "../session/output-buffer.js";
 import { type BatchMessage, LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
 import type { Encoded } from "../values.js";
 import { type Arrival, Attempt } from "./attempt.js";
@@ -17,6 +18,8 @@ import { claimStart } from "./start-claim.js";
 const TURN_MS = 10;
 /** This many progress reports per tick are posted at once, since the handler may block next. Further ones are merged. */
 const PROGRESS_PER_TICK = 100;
+/** This many output buffers of ended attempts are kept for reuse. */
+const MAX_SPARE_BUFFERS = 256;
 /** The clock that the session thread has too, even after an application's tests have replaced this thread's `Date`. */
 const wallMs = Date.now;
 
@@ -31,6 +34,7 @@ export class Runner {
   readonly #unpostedProgress = new Set<Attempt>();
   #progressTick = 0;
   #progressCount = 0;
+  readonly #spareBuffers: OutputBuffer[] = [];
   /** The attempts whose run timeout has been logged. */
   readonly #timedOut = new WeakSet<Attempt>();
 
@@ -63,6 +67,18 @@ export class Runner {
     if (tick !== this.#progressTick) [this.#progressTick, this.#progressCount] = [tick, 0];
     this.#unpostedProgress.add(attempt);
     if (this.#progressCount++ < PROGRESS_PER_TICK) this.#postProgress();
+  }
+
+  onOutput(attempt: Attempt, text: string): void {
+    const { serial, outputBuffer, execution } = attempt;
+    const buffer = outputBuffer ?? this.#spareBuffers.pop() ?? new OutputBuffer();
+    if (!outputBuffer) buffer.reset(serial);
+    // The encoding replaces lone surrogates.
+    buffer.append(Buffer.from(text));
+    if (outputBuffer) return;
+    attempt.outputBuffer = buffer;
+    const keepsSuccess = !!this.handlers.byName.get(execution.job.handler)?.keepSuccessOutput;
+    this.post({ kind: "output", serial, memory: buffer.memory, keepsSuccess });
   }
 
   tick(): void {
@@ -200,7 +216,8 @@ export class Runner {
   #end(attempt: Attempt, result: Encoded | undefined, thrown: unknown): void {
     const { states, index } = attempt;
     states.endedMs[index] = wallMs();
-    if (!result || attempt.progress || !states.succeed(index, result))
+    attempt.endOutput();
+    if (!result || attempt.progress || attempt.outputBuffer || !states.succeed(index, result))
       this.#reportOutcome(attempt, result, unwrapShutdown(thrown));
     else this.#wakeSession();
     this.#running.delete(attempt.serial);
@@ -212,7 +229,7 @@ export class Runner {
   }
 
   #reportOutcome(attempt: Attempt, value: Encoded | undefined, thrown: unknown): void {
-    const { serial, states, index, progress } = attempt;
+    const { serial, states, index, progress, outputBuffer } = attempt;
     const failure = value ? undefined : failureOf(thrown);
     // A handler that yields to the drain makes an orderly release too.
     if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1 && !(thrown instanceof Suspended))
@@ -222,10 +239,11 @@ export class Runner {
       data: value.data.length ? new Uint8Array(value.data) : new Uint8Array(),
       encoding: value.encoding,
     };
-    if (failure && !progress && states.fail(index, failure)) this.#wakeSession();
+    if (failure && !progress && !outputBuffer && states.fail(index, failure)) this.#wakeSession();
     else {
       states.change(index, State.RUNNING, State.RETURNED);
-      this.post({ kind: "returned", serial, progress, result, failure });
+      this.post({ kind: "returned", serial, progress, result, failure, output: outputBuffer?.read(serial) });
+      if (outputBuffer && this.#spareBuffers.length < MAX_SPARE_BUFFERS) this.#spareBuffers.push(outputBuffer);
     }
     const reason = states.stopReason(index);
     if (reason) this.onStop(serial, reason);

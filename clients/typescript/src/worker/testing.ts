@@ -1,5 +1,6 @@
 /** Runs one attempt of a handler without a cluster. */
 
+import { StringDecoder } from "node:string_decoder";
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { Client } from "../client.js";
 import { invalid } from "../errors.js";
@@ -40,6 +41,8 @@ export interface TestOptions {
   client?: Partial<Client>;
   /** Is called with the value of each progress report. */
   onProgress?: (value: unknown) => void;
+  /** Is called with the text of each `execution.log` and `execution.write`, without masking. */
+  onOutput?: (text: string) => void;
 }
 
 const TEST_OPTIONS: Shape<TestOptions> = {
@@ -54,6 +57,7 @@ const TEST_OPTIONS: Shape<TestOptions> = {
   draining: "an AbortSignal",
   client: "an object",
   onProgress: "a function",
+  onOutput: "a function",
 };
 
 /** Returns an Execution that needs no cluster, for a test that calls a handler's function directly. */
@@ -139,9 +143,16 @@ function attemptOf({
   signal = new AbortController().signal,
   draining,
   onProgress,
+  onOutput,
 }: TestOptions): Omit<AttemptState, "openFlow"> {
   const drain = new AbortController();
   if (draining?.aborted) drain.abort(new Shutdown());
   else draining?.addEventListener("abort", () => drain.abort(new Shutdown()));
-  return { signal, draining: drain.signal, report: ({ value }) => onProgress?.(json()(value)) };
+  const decoder = new StringDecoder();
+  return {
+    signal,
+    draining: drain.signal,
+    report: ({ value }) => onProgress?.(json()(value)),
+    write: (data) => onOutput?.(typeof data === "string" ? data : decoder.write(data as Buffer)),
+  };
 }

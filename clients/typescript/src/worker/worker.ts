@@ -6,7 +6,7 @@ import { invalid } from "../errors.js";
 import type { Execution } from "../execution.js";
 import { checkOptions, checkType } from "../options.js";
 import type { Settings } from "../session/shared.js";
-import type { Fixed, HandlerOptions, Task } from "../task.js";
+import { type Fixed, HANDLER_OPTIONS, type HandlerOptions, type Task } from "../task.js";
 import type { Decoder } from "../values.js";
 import { type ErrorHook, type Handler, Handlers, type Logger, type Middleware } from "./handlers.js";
 import { serve } from "./serve.js";
@@ -82,9 +82,11 @@ export class Worker {
       throw invalid("handle", "takes a task and a function, or a name, a decoder and a function, and then any options");
     }
     const [run, options = {}] = rest as [Handler["run"], HandlerOptions?];
-    checkOptions(options, { strict: "a boolean" });
-    const { handler, payload, result, strict, defaults } = task;
-    return this.#add(handler, { payload, result, run, strict: options.strict ?? strict }, defaults?.queue);
+    checkOptions(options, HANDLER_OPTIONS);
+    const { handler, payload, result, defaults } = task;
+    const strict = options.strict ?? task.strict;
+    const keepSuccessOutput = options.keepSuccessOutput ?? task.keepSuccessOutput;
+    return this.#add(handler, { payload, result, run, strict, keepSuccessOutput }, defaults?.queue);
   }
 
   /** Adds middleware around all handlers. The first that is added is the outermost. */
