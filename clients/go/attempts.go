@@ -143,7 +143,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 			s.noteFailure(l, err)
 		}
 	}
-	outcome.output = l.closingNote(outcome.failure)
+	outcome.output = l.closingNote(outcome.failure, l.interrupted || err == errHandedBack)
 	s.unsent.push(outcome)
 }
 

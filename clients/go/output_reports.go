@@ -91,9 +91,10 @@ func (r *outputReports) expireOutputs(now time.Duration) {
 }
 
 // closingNote returns the output that goes with an outcome, or nil (rule W59). failure is nil for a success.
-func (l *lease) closingNote(failure *pb.Failure) *pb.Note {
+func (l *lease) closingNote(failure *pb.Failure, wasStopped bool) *pb.Note {
 	// The snooze of a run that starts at most once counts as a failure.
-	if failure == nil && l.keepsSuccessOutput.Load() || failure != nil && (!failure.Snooze || l.grace > 0) {
+	hasFailed := failure != nil && (!failure.Snooze || l.grace > 0)
+	if hasFailed || wasStopped || failure == nil && l.keepsSuccessOutput.Load() {
 		return l.finalNote()
 	}
 	if l.discarded = true; l.checkpointSize > 0 {

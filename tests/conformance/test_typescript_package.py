@@ -105,6 +105,15 @@ async def test_a_blocked_loop_keeps_back_neither_results_nor_unstarted_work(tmp_
         await cluster.succeed_once(blocker + behind + late)
 
 
+async def test_a_blocked_loop_does_not_keep_back_output(tmp_path: Path) -> None:
+    async with served(builds.command("typescript")) as cluster:
+        cluster.gate = tmp_path / "never"
+        entry = await cluster.write("first\n", "second\n", waits=True, blocks=True)
+        assert (await cluster.first_output(entry)).text == "first\nsecond\n"
+        cluster.cancel(entry, "RUN_TIMEOUT")
+        await cluster.until(lambda: [note.output for note in cluster.output_notes(entry)] == ["first\nsecond\n"])
+
+
 @pytest.mark.soak
 async def test_a_stuck_handler_that_blocks_the_loop_ends_the_process(tmp_path: Path) -> None:
     async with served(builds.command("typescript"), STUCK_AFTER_MS="100") as cluster:

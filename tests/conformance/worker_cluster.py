@@ -1,7 +1,9 @@
 """Scripted fake nodes, with the suite's program as their worker."""
 
+import asyncio
 import contextlib
 import functools
+import json
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,6 +16,7 @@ from raftsched.v1 import dedup_pb2_grpc, worker_pb2
 from tests.conformance.running import Program
 from tests.conformance.scripted_claims import ScriptedClaims
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
+from tests.waiting import DEADLINE_S
 
 SLOTS = 4
 # This is shorter than any test's heartbeat interval.
@@ -62,6 +65,41 @@ class WorkerCluster(ScriptedCluster):
         entries = self.offer("hold", bytes(self.gate), count, **kind)
         await self.until(lambda: all(map(self.begins, entries)))
         return entries
+
+    async def write(
+        self, *parts: str, handler: str = "write", waits: bool = False, run_timeout_ms: int = 0, **order: object
+    ) -> Entry:
+        """Offers an execution that writes output, and returns it once it has written the parts."""
+        order = {"parts": parts, "gate": str(self.gate) if waits else "", "last": "", "then": "fail", **order}
+        [entry] = self.offer(handler, json.dumps(order, ensure_ascii=False).encode(), run_timeout_ms=run_timeout_ms)
+        await self.until(lambda: f"wrote {entry.id}" in self.program.lines)
+        return entry
+
+    async def read_output(
+        self, entry: Entry, *, stream: int = 0, token: int = 0, max_bytes: int = 64 << 10, **request: Any
+    ) -> worker_pb2.OutputChunk:
+        connection = self.connections[stream]
+        number = len(self.all_messages("output_chunk")) + 1
+        connection.send(
+            output_request=worker_pb2.OutputRequest(
+                request=number, token=token or entry.token, execution_id=entry.id, max_bytes=max_bytes, **request
+            )
+        )
+        await self.until(lambda: number in [chunk.request for chunk in connection.node.messages("output_chunk")])
+        return connection.node.messages("output_chunk")[-1]
+
+    async def first_output(self, entry: Entry) -> worker_pb2.OutputChunk:
+        """Asks until the output is known. A worker's threads may learn of it after the handler has printed `wrote`."""
+        async with asyncio.timeout(DEADLINE_S):
+            while not (chunk := await self.read_output(entry)).is_known:
+                pass
+        return chunk
+
+    def output_notes(self, entry: Entry, *kinds: int) -> list[worker_pb2.Note]:
+        """Returns the execution's notes about its output, of these kinds or of any, in the order of sending."""
+        reports = sorted([*self.all_messages("ack"), *self.all_messages("fail")], key=lambda report: report.sequence)
+        notes = (note for report in reports for note in report.notes if note.execution_id == entry.id)
+        return [note for note in notes if (note.output_kind in kinds if kinds else note.output or note.output_kind)]
 
     def begins(self, entry: Entry) -> int:
         return self.program.lines.count(f"begin {entry.id}")

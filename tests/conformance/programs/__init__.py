@@ -35,6 +35,7 @@ log goes to stderr.
 | hang | | waits forever without blocking others, and ignores being stopped |
 | linger | a path | like `hang`, but only until the file exists |
 | long | {"stops", "then"} | see below |
+| write, write.keep | {"parts", "gate", "last", "then"} | writes output; see below |
 | consume | bytes | copies its payload, destroys the original, and returns the copy; see below |
 | flow | {"script", "pad"} | runs a list of actions, and returns the strings that they have noted; see below |
 | register | | adds a handler "late" to its running worker; returns "refused" if that throws or panics, or "accepted" |
@@ -55,6 +56,10 @@ and then returns the result.
 it reports the progress N, waits until its worker is draining, and prints `draining ID`. If `then` is "yield", it then
 reports N + 1 and snoozes for 1 ms. Otherwise it waits until it is stopped, prints `stopped ID REASON`, cleans up for
 50 ms, reports N + 1, and ends as `then` says: "return", "raise" (a permanent error) or "snooze" (for 60 s).
+
+`write` writes each of its `parts` to its output, and prints `wrote ID`. It lingers until the file `gate` exists, if it
+has one. It then writes `last`, and ends as `then` says: "return", "fail" or "snooze". `write.keep` keeps the output of
+a success. With "blocks", the TypeScript handler blocks its event loop instead of lingering.
 
 `consume` does the worst that its language allows: Go overwrites the slice up to its capacity, and TypeScript transfers
 the underlying ArrayBuffer. Python's bytes cannot be changed.

@@ -80,6 +80,8 @@ func worker() *raftsched.Worker {
 	}
 	registerUnruly(w)
 	handle(w, "long", long)
+	handle(w, "write", write)
+	handle(w, "write.keep", write)
 	flow.Handle(w, runFlow)
 	handle(w, "echo", func(_ context.Context, _ execution, payload []byte) ([]byte, error) { return payload, nil })
 	handle(w, "zeros", func(_ context.Context, _ execution, count int) ([]byte, error) { return make([]byte, count), nil })
@@ -209,6 +211,26 @@ func registerUnruly(w *raftsched.Worker) {
 		handle(w, "late", hang)
 		return "accepted", nil
 	})
+}
+
+type writing struct {
+	Parts            []string
+	Gate, Last, Then string
+}
+
+func write(_ context.Context, e execution, order writing) (any, error) {
+	if e.Handler == "write.keep" {
+		e.KeepSuccessOutput()
+	}
+	for _, part := range order.Parts {
+		fmt.Fprint(e.Output(), part)
+	}
+	fmt.Println("wrote", e.ID)
+	for _, err := os.Stat(order.Gate); order.Gate != "" && err != nil; _, err = os.Stat(order.Gate) {
+		time.Sleep(20 * time.Millisecond)
+	}
+	fmt.Fprint(e.Output(), order.Last)
+	return nil, map[string]error{"fail": errors.New("declined"), "snooze": raftsched.Snooze(time.Minute)}[order.Then]
 }
 
 type plan struct {

@@ -183,6 +183,23 @@ async def linger(_context: Context, payload: bytes) -> None:
             await asyncio.sleep(0.02)
 
 
+async def write(context: Context, _payload: bytes) -> None:
+    order = context.json()
+    for part in order["parts"]:
+        sys.stderr.write(part)
+    say("wrote", context.execution_id)
+    while order["gate"] and not Path(order["gate"]).exists():  # noqa: ASYNC240 - an await here could be cancelled
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(0.02)
+    sys.stderr.write(order["last"])
+    if order["then"] != "return":
+        raise Snooze(60) if order["then"] == "snooze" else Declined("declined")
+
+
+handler(write)
+handler(write, "write.keep")
+
+
 @handler
 async def long(context: Context, _payload: bytes) -> int:
     order = context.json()
@@ -363,7 +380,7 @@ def worker(*_unused: str) -> None:
     for kind in ("text", "bytes", "json", "record"):
         add_value_handlers(kind)
     for name, function in HANDLERS.items():
-        app.handler(name)(function)
+        app.handler(name, keep_success_output=name == "write.keep")(function)
     app.run()
 
 

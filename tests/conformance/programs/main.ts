@@ -142,6 +142,20 @@ async function runFlow(script: Action[], execution: Execution): Promise<string[]
   return notes;
 }
 
+type Writing = { parts: string[]; gate: string; last: string; then: string; blocks?: boolean };
+
+async function write({ parts, gate, last, then, blocks }: Writing, execution: Execution): Promise<void> {
+  say("begin", execution.id);
+  for (const part of parts) execution.write(part);
+  say("wrote", execution.id);
+  while (gate && !existsSync(gate)) {
+    if (blocks) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    else await sleep(20);
+  }
+  execution.write(last);
+  if (then !== "return") throw then === "snooze" ? new Snooze(60_000) : new Declined("declined");
+}
+
 function worker(): Worker {
   const app = new Worker({
     queues: [queue],
@@ -157,6 +171,8 @@ function worker(): Worker {
     });
 
   app.handle(flow, ({ script }, execution) => runFlow(script, execution));
+  app.handle("write", json<Writing>(), write);
+  app.handle("write.keep", json<Writing>(), write, { keepSuccessOutput: true });
   handle("echo", bytes, (payload) => payload);
   handle("zeros", json<number>(), (count) => new Uint8Array(count));
   handle("add", json<{ a: number; b: number }>(), ({ a, b }) => ({ sum: a + b }));

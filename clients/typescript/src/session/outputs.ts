@@ -71,10 +71,10 @@ class LeaseOutput {
 
   /** Returns the note that goes with the lease's outcome, if there is one (rule W59). */
   closingNote(): OutputNote | undefined {
-    const { failure, batch, index } = this.lease;
+    const { failure, stoppedMs, batch, index } = this.lease;
     // The snooze of a run that starts at most once counts as a failure.
-    if (failure ? !failure.snooze || batch.received.kind(index).atMostOnceGraceMs : this.#keepsSuccess)
-      return this.finalNote();
+    const hasFailed = failure && (!failure.snooze || batch.received.kind(index).atMostOnceGraceMs);
+    if (hasFailed || stoppedMs || (!failure && this.#keepsSuccess)) return this.finalNote();
     this.#isDiscarded = true;
     return this.checkpointSize ? { outputKind: OutputKind.DISCARD } : undefined;
   }
