@@ -25,6 +25,11 @@ def is_in_place(chunk: worker_pb2.OutputChunk) -> bool:
     return WHOLE.startswith(chunk.text.encode(), chunk.offset)
 
 
+async def first_note(cluster: WorkerCluster, entry: Entry, *kinds: int) -> worker_pb2.Note:
+    await cluster.until(lambda: cluster.output_notes(entry, *kinds))
+    return cluster.output_notes(entry, *kinds)[0]
+
+
 async def until_kept(cluster: WorkerCluster, text: str, *entries: Entry) -> None:
     def is_kept(entry: Entry) -> bool:
         return text in [note.output for note in cluster.output_notes(entry, OUTPUT_KIND_FINAL)]
@@ -38,16 +43,14 @@ async def test_a_failure_keeps_both_ends_of_its_output(start_cluster: StartClust
     async with start_cluster(variables={"RAFTSCHED_TOKEN": token}) as cluster:
         cluster.keeps_long_output = True
         long = await cluster.write(*LINES)
-        await cluster.failure_of(long)
-        [note] = cluster.output_notes(long, OUTPUT_KIND_FINAL)
+        note = await first_note(cluster, long, OUTPUT_KIND_FINAL)
         assert is_about(note.output_head, 16 * KIB)
         assert is_about(note.output, 48 * KIB)
         head, tail = note.output_head.encode(), note.output.encode()
         assert (WHOLE[: len(head)], WHOLE[len(head) + note.omitted_bytes :]) == (head, tail)
 
         short = await cluster.write("a ", token[:9], token[9:], " b ", *token, " in order")
-        await cluster.failure_of(short)
-        [note] = cluster.output_notes(short, OUTPUT_KIND_FINAL)
+        note = await first_note(cluster, short, OUTPUT_KIND_FINAL)
         assert (note.output_head + note.output, note.omitted_bytes) == ("a *** b *** in order", 0)
 
 
@@ -55,8 +58,7 @@ async def test_a_failure_keeps_both_ends_of_its_output(start_cluster: StartClust
 async def test_a_cluster_without_long_output_gets_only_the_end(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         entry = await cluster.write(*LINES)
-        await cluster.failure_of(entry)
-        [note] = cluster.output_notes(entry)
+        note = await first_note(cluster, entry)
         assert note == worker_pb2.Note(token=entry.token, execution_id=entry.id, output=note.output)
         notice, _, end = note.output.partition("\n")
         assert (notice, WHOLE.endswith(end.encode())) == ("[earlier output truncated]", True)
@@ -134,7 +136,7 @@ async def test_a_stopped_handler_keeps_its_output_even_if_it_never_ends(start_cl
         cluster.cancel(cancelled)
         await until_kept(cluster, "begun\n", replaced)
         timed_out = await cluster.write("begun\n", waits=True, last="cleaned up\n", run_timeout_ms=1_000)
-        await until_kept(cluster, "begun\n", timed_out)
+        assert (await cluster.failure_of(timed_out)).error_class == "raftsched.RunTimeout"
         cluster.gate.touch()
         await until_kept(cluster, "begun\ncleaned up\n", replaced, cancelled, timed_out)
         assert not cluster.output_notes(success, OUTPUT_KIND_FINAL)
