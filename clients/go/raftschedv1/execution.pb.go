@@ -1153,6 +1153,7 @@ type Attempt struct {
 	// The fencing token of the attempt's lease.
 	Token uint64 `protobuf:"fixed64,9,opt,name=token,proto3" json:"token,omitempty"`
 	// The last 8 KiB that the handler logged and printed. Empty for a successful attempt, except for a shell job.
+	// A running attempt has its last checkpoint. GetOutput returns more, and is live.
 	Output        string `protobuf:"bytes,10,opt,name=output,proto3" json:"output,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3302,6 +3303,228 @@ func (x *GetResultResponse) GetEncoding() ResultEncoding {
 	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
 }
 
+type GetOutputRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// From the previous response, which may have come from any node. Empty begins with the oldest attempt on record.
+	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// How long to wait if there is nothing new; up to 25 s.
+	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	// If not 0, only the attempt with this Attempt.token is read.
+	AttemptToken uint64 `protobuf:"fixed64,4,opt,name=attempt_token,json=attemptToken,proto3" json:"attempt_token,omitempty"`
+	// Without a cursor: begins with the last 8 KiB of the newest attempt.
+	FromEnd       bool         `protobuf:"varint,5,opt,name=from_end,json=fromEnd,proto3" json:"from_end,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetOutputRequest) Reset() {
+	*x = GetOutputRequest{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetOutputRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetOutputRequest) ProtoMessage() {}
+
+func (x *GetOutputRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetOutputRequest.ProtoReflect.Descriptor instead.
+func (*GetOutputRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *GetOutputRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *GetOutputRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *GetOutputRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *GetOutputRequest) GetAttemptToken() uint64 {
+	if x != nil {
+		return x.AttemptToken
+	}
+	return 0
+}
+
+func (x *GetOutputRequest) GetFromEnd() bool {
+	if x != nil {
+		return x.FromEnd
+	}
+	return false
+}
+
+func (x *GetOutputRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+// A part of one attempt's output. Offsets and sizes count bytes of UTF-8.
+type GetOutputResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 64 KiB. It may begin and end within a line, and has the handler's control characters.
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// The size of the gap just before `text`: output that was not kept, or that `from_end` has skipped.
+	OmittedBytes uint64 `protobuf:"varint,2,opt,name=omitted_bytes,json=omittedBytes,proto3" json:"omitted_bytes,omitempty"`
+	// Where `text` begins in the attempt's output.
+	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The length of the attempt's output so far.
+	Size uint64 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
+	// Attempt.number and Attempt.token. Both are 0 if no further attempt has begun.
+	Attempt      uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	AttemptToken uint64 `protobuf:"fixed64,6,opt,name=attempt_token,json=attemptToken,proto3" json:"attempt_token,omitempty"`
+	// True while that attempt is in progress.
+	IsRunning bool `protobuf:"varint,7,opt,name=is_running,json=isRunning,proto3" json:"is_running,omitempty"`
+	// A sentence on why the attempt's output is not live or not complete, to be shown after `text`; usually empty.
+	Remark string `protobuf:"bytes,8,opt,name=remark,proto3" json:"remark,omitempty"`
+	// Pass this to the next call. If it equals the request's cursor, there was nothing new.
+	Cursor string `protobuf:"bytes,9,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// True if nothing follows, because the execution or the chosen attempt has ended.
+	IsFinished    bool   `protobuf:"varint,10,opt,name=is_finished,json=isFinished,proto3" json:"is_finished,omitempty"`
+	Index         uint64 `protobuf:"varint,11,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetOutputResponse) Reset() {
+	*x = GetOutputResponse{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetOutputResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetOutputResponse) ProtoMessage() {}
+
+func (x *GetOutputResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetOutputResponse.ProtoReflect.Descriptor instead.
+func (*GetOutputResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *GetOutputResponse) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *GetOutputResponse) GetOmittedBytes() uint64 {
+	if x != nil {
+		return x.OmittedBytes
+	}
+	return 0
+}
+
+func (x *GetOutputResponse) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *GetOutputResponse) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *GetOutputResponse) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *GetOutputResponse) GetAttemptToken() uint64 {
+	if x != nil {
+		return x.AttemptToken
+	}
+	return 0
+}
+
+func (x *GetOutputResponse) GetIsRunning() bool {
+	if x != nil {
+		return x.IsRunning
+	}
+	return false
+}
+
+func (x *GetOutputResponse) GetRemark() string {
+	if x != nil {
+		return x.Remark
+	}
+	return ""
+}
+
+func (x *GetOutputResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *GetOutputResponse) GetIsFinished() bool {
+	if x != nil {
+		return x.IsFinished
+	}
+	return false
+}
+
+func (x *GetOutputResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type WaitForResultsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A job stands for its newest execution, or for its first if it has not fired yet.
@@ -3318,7 +3541,7 @@ type WaitForResultsRequest struct {
 
 func (x *WaitForResultsRequest) Reset() {
 	*x = WaitForResultsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3553,7 @@ func (x *WaitForResultsRequest) String() string {
 func (*WaitForResultsRequest) ProtoMessage() {}
 
 func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3566,7 @@ func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsRequest.ProtoReflect.Descriptor instead.
 func (*WaitForResultsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WaitForResultsRequest) GetJobIds() []uint64 {
@@ -3386,7 +3609,7 @@ type WaitForResultsResponse struct {
 
 func (x *WaitForResultsResponse) Reset() {
 	*x = WaitForResultsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3621,7 @@ func (x *WaitForResultsResponse) String() string {
 func (*WaitForResultsResponse) ProtoMessage() {}
 
 func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3634,7 @@ func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsResponse.ProtoReflect.Descriptor instead.
 func (*WaitForResultsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WaitForResultsResponse) GetOutcomes() []*AwaitedResult {
@@ -3449,7 +3672,7 @@ type AwaitedResult struct {
 
 func (x *AwaitedResult) Reset() {
 	*x = AwaitedResult{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3461,7 +3684,7 @@ func (x *AwaitedResult) String() string {
 func (*AwaitedResult) ProtoMessage() {}
 
 func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3474,7 +3697,7 @@ func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitedResult.ProtoReflect.Descriptor instead.
 func (*AwaitedResult) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AwaitedResult) GetJobId() uint64 {
@@ -3809,7 +4032,29 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x11GetResultResponse\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x128\n" +
-	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"\xbe\x01\n" +
+	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"\xeb\x01\n" +
+	"\x10GetOutputRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12#\n" +
+	"\rattempt_token\x18\x04 \x01(\x06R\fattemptToken\x12\x19\n" +
+	"\bfrom_end\x18\x05 \x01(\bR\afromEnd\x12-\n" +
+	"\x04read\x18\x06 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xbd\x02\n" +
+	"\x11GetOutputResponse\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12#\n" +
+	"\romitted_bytes\x18\x02 \x01(\x04R\fomittedBytes\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\x12\x18\n" +
+	"\aattempt\x18\x05 \x01(\rR\aattempt\x12#\n" +
+	"\rattempt_token\x18\x06 \x01(\x06R\fattemptToken\x12\x1d\n" +
+	"\n" +
+	"is_running\x18\a \x01(\bR\tisRunning\x12\x16\n" +
+	"\x06remark\x18\b \x01(\tR\x06remark\x12\x16\n" +
+	"\x06cursor\x18\t \x01(\tR\x06cursor\x12\x1f\n" +
+	"\vis_finished\x18\n" +
+	" \x01(\bR\n" +
+	"isFinished\x12\x14\n" +
+	"\x05index\x18\v \x01(\x04R\x05index\"\xbe\x01\n" +
 	"\x15WaitForResultsRequest\x12\x17\n" +
 	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12#\n" +
 	"\rexecution_ids\x18\x02 \x03(\x04R\fexecutionIds\x123\n" +
@@ -3867,7 +4112,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x15RESULT_ENCODING_BYTES\x10\x01\x12\x18\n" +
 	"\x14RESULT_ENCODING_TEXT\x10\x02\x12\x18\n" +
 	"\x14RESULT_ENCODING_JSON\x10\x03\x12\x1e\n" +
-	"\x1aRESULT_ENCODING_JSON_BYTES\x10\x042\xe3\t\n" +
+	"\x1aRESULT_ENCODING_JSON_BYTES\x10\x042\xb1\n" +
+	"\n" +
 	"\x10ExecutionService\x12U\n" +
 	"\fGetExecution\x12!.raftsched.v1.GetExecutionRequest\x1a\".raftsched.v1.GetExecutionResponse\x12[\n" +
 	"\x0eListExecutions\x12#.raftsched.v1.ListExecutionsRequest\x1a$.raftsched.v1.ListExecutionsResponse\x12s\n" +
@@ -3876,7 +4122,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x0fCancelExecution\x12$.raftsched.v1.CancelExecutionRequest\x1a%.raftsched.v1.CancelExecutionResponse\x12[\n" +
 	"\x0eRetryExecution\x12#.raftsched.v1.RetryExecutionRequest\x1a$.raftsched.v1.RetryExecutionResponse\x12I\n" +
 	"\bRetryJob\x12\x1d.raftsched.v1.RetryJobRequest\x1a\x1e.raftsched.v1.RetryJobResponse\x12L\n" +
-	"\tGetResult\x12\x1e.raftsched.v1.GetResultRequest\x1a\x1f.raftsched.v1.GetResultResponse\x12[\n" +
+	"\tGetResult\x12\x1e.raftsched.v1.GetResultRequest\x1a\x1f.raftsched.v1.GetResultResponse\x12L\n" +
+	"\tGetOutput\x12\x1e.raftsched.v1.GetOutputRequest\x1a\x1f.raftsched.v1.GetOutputResponse\x12[\n" +
 	"\x0eWaitForResults\x12#.raftsched.v1.WaitForResultsRequest\x1a$.raftsched.v1.WaitForResultsResponse\x12^\n" +
 	"\x0fListDeadLetters\x12$.raftsched.v1.ListDeadLettersRequest\x1a%.raftsched.v1.ListDeadLettersResponse\x12d\n" +
 	"\x11ListFailureGroups\x12&.raftsched.v1.ListFailureGroupsRequest\x1a'.raftsched.v1.ListFailureGroupsResponse\x12d\n" +
@@ -3897,7 +4144,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -3939,122 +4186,128 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(*RetryJobResponse)(nil),               // 37: raftsched.v1.RetryJobResponse
 	(*GetResultRequest)(nil),               // 38: raftsched.v1.GetResultRequest
 	(*GetResultResponse)(nil),              // 39: raftsched.v1.GetResultResponse
-	(*WaitForResultsRequest)(nil),          // 40: raftsched.v1.WaitForResultsRequest
-	(*WaitForResultsResponse)(nil),         // 41: raftsched.v1.WaitForResultsResponse
-	(*AwaitedResult)(nil),                  // 42: raftsched.v1.AwaitedResult
-	nil,                                    // 43: raftsched.v1.ExecutionFilter.LabelsEntry
-	nil,                                    // 44: raftsched.v1.ExecutionFilter.ArgumentsEntry
-	(*timestamppb.Timestamp)(nil),          // 45: google.protobuf.Timestamp
-	(*Parent)(nil),                         // 46: raftsched.v1.Parent
-	(*ChildCounts)(nil),                    // 47: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 48: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 49: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 50: raftsched.v1.JobName
-	(*durationpb.Duration)(nil),            // 51: google.protobuf.Duration
+	(*GetOutputRequest)(nil),               // 40: raftsched.v1.GetOutputRequest
+	(*GetOutputResponse)(nil),              // 41: raftsched.v1.GetOutputResponse
+	(*WaitForResultsRequest)(nil),          // 42: raftsched.v1.WaitForResultsRequest
+	(*WaitForResultsResponse)(nil),         // 43: raftsched.v1.WaitForResultsResponse
+	(*AwaitedResult)(nil),                  // 44: raftsched.v1.AwaitedResult
+	nil,                                    // 45: raftsched.v1.ExecutionFilter.LabelsEntry
+	nil,                                    // 46: raftsched.v1.ExecutionFilter.ArgumentsEntry
+	(*timestamppb.Timestamp)(nil),          // 47: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 48: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 49: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 50: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 51: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 52: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 53: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	45, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	45, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	45, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	45, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	45, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	45, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	47, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	47, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	47, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	47, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	47, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
 	10, // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	45, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	47, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
 	8,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	46, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
-	47, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	48, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	49, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
 	7,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
 	6,  // 14: raftsched.v1.Execution.journal:type_name -> raftsched.v1.JournalSummary
-	45, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	47, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
 	0,  // 16: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	43, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	45, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	45, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	44, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
-	45, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	45, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	45, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	45, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	47, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	47, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	46, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
+	47, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	47, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	47, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	2,  // 24: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	48, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	50, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
 	5,  // 26: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	48, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	50, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
 	9,  // 28: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	5,  // 29: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	49, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	45, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	51, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	47, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
 	3,  // 32: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	45, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	48, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	50, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	47, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	50, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	52, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
 	15, // 36: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
 	5,  // 37: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	45, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	48, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	47, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	50, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
 	9,  // 40: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	18, // 41: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	49, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	45, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	45, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	51, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	47, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	47, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
 	5,  // 45: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
 	22, // 46: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	45, // 47: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 47: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
 	9,  // 48: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	48, // 49: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	50, // 49: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
 	21, // 50: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	49, // 51: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	45, // 52: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	45, // 53: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	48, // 54: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	50, // 55: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	45, // 56: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	45, // 57: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	51, // 51: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	47, // 52: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	47, // 53: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	50, // 54: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	52, // 55: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	47, // 56: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 57: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
 	5,  // 58: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
 	3,  // 59: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
 	30, // 60: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	49, // 61: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	51, // 61: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
 	5,  // 62: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
 	5,  // 63: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	50, // 64: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	48, // 65: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	52, // 64: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	50, // 65: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
 	4,  // 66: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	51, // 67: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	50, // 68: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
-	42, // 69: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 70: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	11, // 71: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	13, // 72: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	16, // 73: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	29, // 74: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	32, // 75: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	34, // 76: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	36, // 77: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	38, // 78: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	40, // 79: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	19, // 80: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	23, // 81: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	25, // 82: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	27, // 83: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	12, // 84: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	14, // 85: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	17, // 86: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	31, // 87: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	33, // 88: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	35, // 89: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	37, // 90: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	39, // 91: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	41, // 92: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	20, // 93: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	24, // 94: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	26, // 95: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	28, // 96: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	84, // [84:97] is the sub-list for method output_type
-	71, // [71:84] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	53, // 67: raftsched.v1.GetOutputRequest.wait:type_name -> google.protobuf.Duration
+	50, // 68: raftsched.v1.GetOutputRequest.read:type_name -> raftsched.v1.ReadOptions
+	53, // 69: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	52, // 70: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	44, // 71: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 72: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	11, // 73: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	13, // 74: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	16, // 75: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	29, // 76: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	32, // 77: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	34, // 78: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	36, // 79: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	38, // 80: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	40, // 81: raftsched.v1.ExecutionService.GetOutput:input_type -> raftsched.v1.GetOutputRequest
+	42, // 82: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	19, // 83: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	23, // 84: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	25, // 85: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	27, // 86: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	12, // 87: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	14, // 88: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	17, // 89: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	31, // 90: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	33, // 91: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	35, // 92: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	37, // 93: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	39, // 94: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	41, // 95: raftsched.v1.ExecutionService.GetOutput:output_type -> raftsched.v1.GetOutputResponse
+	43, // 96: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	20, // 97: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	24, // 98: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	26, // 99: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	28, // 100: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	87, // [87:101] is the sub-list for method output_type
+	73, // [73:87] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -4080,7 +4333,7 @@ func file_raftsched_v1_execution_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   40,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

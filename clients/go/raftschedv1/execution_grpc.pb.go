@@ -27,6 +27,7 @@ const (
 	ExecutionService_RetryExecution_FullMethodName         = "/raftsched.v1.ExecutionService/RetryExecution"
 	ExecutionService_RetryJob_FullMethodName               = "/raftsched.v1.ExecutionService/RetryJob"
 	ExecutionService_GetResult_FullMethodName              = "/raftsched.v1.ExecutionService/GetResult"
+	ExecutionService_GetOutput_FullMethodName              = "/raftsched.v1.ExecutionService/GetOutput"
 	ExecutionService_WaitForResults_FullMethodName         = "/raftsched.v1.ExecutionService/WaitForResults"
 	ExecutionService_ListDeadLetters_FullMethodName        = "/raftsched.v1.ExecutionService/ListDeadLetters"
 	ExecutionService_ListFailureGroups_FullMethodName      = "/raftsched.v1.ExecutionService/ListFailureGroups"
@@ -62,6 +63,10 @@ type ExecutionServiceClient interface {
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(ctx context.Context, in *GetResultRequest, opts ...grpc.CallOption) (*GetResultResponse, error)
+	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+	// or loses the quorum. Nodes before 0.6.0 lack this call.
+	GetOutput(ctx context.Context, in *GetOutputRequest, opts ...grpc.CallOption) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
 	// loses the quorum. Nodes before 0.5.0 lack this call.
@@ -167,6 +172,16 @@ func (c *executionServiceClient) GetResult(ctx context.Context, in *GetResultReq
 	return out, nil
 }
 
+func (c *executionServiceClient) GetOutput(ctx context.Context, in *GetOutputRequest, opts ...grpc.CallOption) (*GetOutputResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetOutputResponse)
+	err := c.cc.Invoke(ctx, ExecutionService_GetOutput_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *executionServiceClient) WaitForResults(ctx context.Context, in *WaitForResultsRequest, opts ...grpc.CallOption) (*WaitForResultsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(WaitForResultsResponse)
@@ -245,6 +260,10 @@ type ExecutionServiceServer interface {
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error)
+	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+	// or loses the quorum. Nodes before 0.6.0 lack this call.
+	GetOutput(context.Context, *GetOutputRequest) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
 	// loses the quorum. Nodes before 0.5.0 lack this call.
@@ -293,6 +312,9 @@ func (UnimplementedExecutionServiceServer) RetryJob(context.Context, *RetryJobRe
 }
 func (UnimplementedExecutionServiceServer) GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetResult not implemented")
+}
+func (UnimplementedExecutionServiceServer) GetOutput(context.Context, *GetOutputRequest) (*GetOutputResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetOutput not implemented")
 }
 func (UnimplementedExecutionServiceServer) WaitForResults(context.Context, *WaitForResultsRequest) (*WaitForResultsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WaitForResults not implemented")
@@ -474,6 +496,24 @@ func _ExecutionService_GetResult_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ExecutionService_GetOutput_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetOutputRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ExecutionServiceServer).GetOutput(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ExecutionService_GetOutput_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ExecutionServiceServer).GetOutput(ctx, req.(*GetOutputRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ExecutionService_WaitForResults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(WaitForResultsRequest)
 	if err := dec(in); err != nil {
@@ -602,6 +642,10 @@ var ExecutionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetResult",
 			Handler:    _ExecutionService_GetResult_Handler,
+		},
+		{
+			MethodName: "GetOutput",
+			Handler:    _ExecutionService_GetOutput_Handler,
 		},
 		{
 			MethodName: "WaitForResults",

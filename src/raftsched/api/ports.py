@@ -25,8 +25,9 @@ ResultReader = Callable[[View, Result], None]
 class Core(Protocol):
     """A node's core, as the API services see it. Call its methods only on the event loop."""
 
-    # Called with (peer, message) for what a peer has passed to its `send_broadcasts`.
+    # Called with (peer, message) for what a peer has passed to its `send_to_peer`, about broadcasts and live output.
     on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None]
+    on_output: Callable[[int, peer_pb2.PeerMessage], None]
 
     @property
     def store(self) -> Store:
@@ -87,8 +88,8 @@ class Core(Protocol):
     def peer_ids(self) -> frozenset[int]:
         """The other members of the cluster."""
 
-    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
-        """Sends a batch of broadcasts, or a reply to one. Messages may be dropped, but keep their order."""
+    def send_to_peer(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+        """Sends a message that is not part of Raft. Messages may be dropped, but keep their order."""
 
     async def status(self) -> ClusterView:
         """Returns this node's current view of the cluster."""

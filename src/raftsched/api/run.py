@@ -107,6 +107,7 @@ class Node:
             wall_ms=self._core.wall_ms,
             alerts=config.alerts,
             auth=config.auth,
+            hub=self._hub,
             sign_in=sign_in_of(
                 config.auth,
                 serves_http=listener is not None,

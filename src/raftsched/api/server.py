@@ -40,6 +40,7 @@ from raftsched.api.queues.service import QueueService
 from raftsched.api.schedules.backfill_service import BackfillService
 from raftsched.api.schedules.calendar_service import CalendarService
 from raftsched.api.workflows.service import WorkflowService
+from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1.grants_pb2 import SignIn
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.auth_settings import AuthSettings
@@ -143,6 +144,7 @@ class Api:
         alerts: AlertSettings,
         auth: AuthSettings,
         sign_in: SignIn | None = None,
+        hub: WorkerHub | None = None,
     ) -> None:
         self.gate = CoreGate(core)
         self.guard = Guard(
@@ -157,7 +159,7 @@ class Api:
         access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, servicer)
         self.broadcasts = BroadcastService(self.gate)
         broadcasts = _service(broadcast_pb2_grpc.add_BroadcastServiceServicer_to_server, self.broadcasts)
-        self.services = (access, broadcasts, *_public_services(self.gate, wall_ms, alerts), *services)
+        self.services = (access, broadcasts, *_public_services(self.gate, wall_ms, alerts, hub), *services)
 
 
 class ApiServer(Api):
@@ -174,14 +176,16 @@ class ApiServer(Api):
         alerts: AlertSettings | None = None,
         auth: AuthSettings | None = None,
         sign_in: SignIn | None = None,
+        hub: WorkerHub | None = None,
     ) -> None:
         """Builds the server without opening its port.
 
         `listen` is "host:port", where port 0 picks a free port. `services` are served in addition to the public
         services of this package. Without `credentials`, connections are not encrypted. `wall_ms` is the clock that
         defines "now" in requests. `sign_in` says which admins can sign in at this node; by default `auth` decides.
+        `hub` has the streams of this node's workers.
         """
-        super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings(), sign_in)
+        super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings(), sign_in, hub)
         self._listen = listen
         self._credentials = credentials
         self._serving: bool | None = None
@@ -245,10 +249,12 @@ class ApiServer(Api):
         self.guard.stop()
 
 
-def _public_services(gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:
+def _public_services(
+    gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSettings, hub: WorkerHub | None
+) -> tuple[Service, ...]:
     return (
         _service(job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
-        _service(execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),
+        _service(execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate, hub)),
         _service(apply_pb2_grpc.add_ApplyServiceServicer_to_server, ApplyService(gate, wall_ms)),
         _service(workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
         _service(calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),

@@ -180,7 +180,7 @@ class EvictionLoop:
         wait_s = LEAST_PAUSE_S
         # A slice that is done without being exhausted has been postponed.
         if plan and isinstance(result, Evicted) and (result.is_exhausted or not result.done):
-            # The command counts no output and no journals, and concurrent growth hides a part of the gain.
+            # The command counts no short output or journals, and concurrent growth hides a part of the gain.
             gain_bytes = self._used_bytes - self._machine.view().used_bytes if result.removed else 0
             plan.record(max(result.removed_bytes, gain_bytes), is_exhausted=result.is_exhausted, done=result.done)
             wait_s = LEAST_WAIT_S if result.removed else SEARCH_WAIT_S

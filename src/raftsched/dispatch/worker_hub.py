@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.fragments import UploadBudget
+from raftsched.dispatch.output_channel import OutputChannel
 from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
@@ -45,6 +46,7 @@ class ConnectedStream(Protocol):
     """The hub's interface to a worker stream. `send` never blocks."""
 
     session: int
+    output: OutputChannel | None
 
     def send(self, message: worker_pb2.ServerMessage) -> None: ...
 
@@ -94,6 +96,9 @@ class WorkerHub:
     @property
     def stream_count(self) -> int:
         return sum(len(streams) for streams in self._streams.values())
+
+    def newest_stream(self, session: int) -> ConnectedStream | None:
+        return streams[-1] if (streams := self._streams.get(session)) else None
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         """Notifies the worker, if it is connected to this node, that it has lost the lease on these executions."""

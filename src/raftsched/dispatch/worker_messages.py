@@ -10,14 +10,16 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import disk_refusal
+from raftsched.model import disk_refusal, utf8
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
     ERROR_CLASS_MAX_LENGTH,
     ERROR_CLASSES_MAX_COUNT,
     ERROR_MAX_BYTES,
+    LONG_OUTPUT_MAX_BYTES,
     OUTPUT_MAX_BYTES,
+    OUTPUT_OFFSET_LIMIT,
     PROGRESS_MESSAGE_MAX_LENGTH,
     RESULT_MAX_BYTES,
 )
@@ -42,6 +44,8 @@ FAILED_AT_ONCE = 1_000
 MAX_FAILED_BLOCKS = 50
 # The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
+# The most output in one KeepNotes command.
+_NOTES_BYTES = MAX_NOTES * OUTPUT_MAX_BYTES
 # A stream starts its list of job settings afresh when it has more than this many, which bounds the memory at both ends.
 MAX_KNOWN_SETTINGS = 1_000
 # The tag and the length of a short payload.
@@ -336,16 +340,42 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[co
     if not notes:
         return []
     _check_items(len(notes), field)
+    parts: list[list[worker_pb2.Note]] = [[]]
+    part_bytes = 0
     for number, note in enumerate(notes):
-        note.output = note.output.encode()[-OUTPUT_MAX_BYTES:].decode(errors="ignore")
+        output_bytes = _cut_output(note)
         if note.HasField("progress"):
             note.progress.message = note.progress.message[:PROGRESS_MESSAGE_MAX_LENGTH]
         try:
             check_note(note, f"{field}[{number}]")
         except InvalidField as error:
             raise ProtocolViolation(error.message, field=error.field) from error
-    parts = [notes[first : first + MAX_NOTES] for first in range(0, len(notes), MAX_NOTES)]
+        if len(parts[-1]) == MAX_NOTES or part_bytes + output_bytes > _NOTES_BYTES:
+            parts.append([])
+            part_bytes = 0
+        parts[-1].append(note)
+        part_bytes += output_bytes
     return [(command_pb2.Command(keep_notes=command_pb2.KeepNotes(notes=part)), len(part)) for part in parts]
+
+
+def _cut_output(note: worker_pb2.Note) -> int:
+    """Cuts the note's output to the limit of its kind, and returns the bytes that are left."""
+    if note.output_kind not in (worker_pb2.OUTPUT_KIND_FINAL, worker_pb2.OUTPUT_KIND_CHECKPOINT):
+        tail = utf8.last(note.output.encode(), OUTPUT_MAX_BYTES)
+        note.output_head, note.omitted_bytes, note.output = "", 0, tail.decode()
+        return len(tail)
+    head, tail = note.output_head.encode(), note.output.encode()
+    is_final = note.output_kind == worker_pb2.OUTPUT_KIND_FINAL
+    max_bytes = LONG_OUTPUT_MAX_BYTES if is_final else OUTPUT_MAX_BYTES
+    # `check_note` refuses an impossible `omitted_bytes`.
+    if (given_bytes := len(head) + len(tail)) > max_bytes and note.omitted_bytes <= OUTPUT_OFFSET_LIMIT:
+        if not note.omitted_bytes:
+            head = tail = head + tail
+        head = utf8.first(head, max(max_bytes // 4, max_bytes - len(tail)) if is_final else 0)
+        tail = utf8.last(tail, max_bytes - len(head))
+        note.output_head, note.output = head.decode(), tail.decode()
+        note.omitted_bytes += given_bytes - len(head) - len(tail)
+    return len(head) + len(tail)
 
 
 def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:

@@ -17,6 +17,7 @@ from raftsched.dispatch.earlier.reports import REPORTS, Reports
 from raftsched.dispatch.fragments import Download, Upload
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.lease_planner import has_large_payload
+from raftsched.dispatch.output_channel import OutputChannel
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
@@ -198,6 +199,8 @@ class WorkerStream:
         self._uses_fragments = False
         self._download: Download | None = None
         self._upload: Upload | None = None
+        # None unless the worker serves live output.
+        self.output: OutputChannel | None = None
         # False once the worker can send no more messages.
         self._is_reading = True
         # Whether `next_message` has reached the end of the stream.
@@ -276,6 +279,7 @@ class WorkerStream:
             self.session = hello.session
         else:
             self.session = await self._open_session(hello)
+        self.output = OutputChannel(self.send) if hello.serves_output else None
         self._hub.add(self)
         session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
         settings = self._settings
@@ -441,6 +445,8 @@ class WorkerStream:
         if kind == "goodbye":
             close = command_pb2.CloseSession(session=self.session, all_reported=message.goodbye.all_reported)
             self._submit(command_pb2.Command(close_session=close), 1, lambda _result: self.end())
+        elif kind == "output_chunk" and self.output is not None:
+            self.output.receive(message.output_chunk)
         elif kind == "hello":
             raise ProtocolViolation("hello may be sent once, as the first message", field="hello")
         elif kind == "exchange":
@@ -699,6 +705,7 @@ class WorkerStream:
         message, size_bytes = lease_message(leased, self._known_settings)
         batch = message.lease_batch
         batch.allows_large_results = self._reports.allows_large_results
+        batch.keeps_long_output = self._reports.keeps_long_output
         batch.is_pooled = is_pooled
         now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.

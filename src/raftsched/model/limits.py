@@ -124,8 +124,16 @@ MAX_LOST_LEASES = 20
 MAX_LOST_LEASES_IN_ALL = 250
 # An error message is read by people. A stack trace fits, but a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
-# The tail of an attempt's output that is kept: about a hundred lines.
+# The tail of an attempt's output that Attempt.output shows: about a hundred lines. Below level 6, no more is kept.
 OUTPUT_MAX_BYTES = 8 * 1024
+# Both ends of an attempt's output together.
+LONG_OUTPUT_MAX_BYTES = 1024 * 1024
+# The output of an execution's newest attempts. Each older attempt keeps only its tail.
+EXECUTION_OUTPUT_MAX_BYTES = 3 * LONG_OUTPUT_MAX_BYTES
+# The most output in one response of a worker or a node.
+OUTPUT_CHUNK_MAX_BYTES = 64 * 1024
+# Offsets in an output stay below this number, so that they are exact in JSON.
+OUTPUT_OFFSET_LIMIT = 1 << 52
 # The checkpoint that a handler saves with its progress. A typical pagination cursor of a storage service fits several
 # times.
 PROGRESS_MAX_BYTES = 4 * 1024

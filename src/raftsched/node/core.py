@@ -136,6 +136,9 @@ class Core:
         # Called on the event loop with (peer, message) for each batch of broadcasts, and each reply to one.
         self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
         peers.on_broadcasts = lambda peer, message: self.call_on_loop(partial(self.on_broadcasts, peer, message))
+        # Likewise for each query about live output, and each reply to one.
+        self.on_output: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
+        peers.on_output = lambda peer, message: self.call_on_loop(partial(self.on_output, peer, message))
         # The callers of `committed`, as (index, future). Only the core thread touches the list.
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
@@ -336,8 +339,8 @@ class Core:
         """The other members of the cluster."""
         return frozenset(self._engine.replica.membership.members) - {self.node_id}
 
-    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
-        """Sends a batch of broadcasts, or a reply to one. Drops it if the connection is down or congested."""
+    def send_to_peer(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+        """Sends a message that is not part of Raft. Drops it if the connection is down or congested."""
 
         def send() -> None:
             if self._peers.has_capacity(PeerNode(peer)) and self._peers.send(PeerNode(peer), message):

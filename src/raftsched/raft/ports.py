@@ -162,6 +162,8 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
         # Called with (peer, message) for a batch of broadcasts or its reply, which Raft never sees.
         self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
+        # Likewise for a query about live output, or its reply.
+        self.on_output: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
         # The release that this node announces in its Hello, the first message on each connection that it dials.
         self.release = Release(VERSION)
         # The release of each node with an inbound connection, and of each member that was refused because of its

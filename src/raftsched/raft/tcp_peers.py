@@ -538,6 +538,8 @@ class TcpPeers(PeerTransport):
                 self.on_report(number, message.report)
             if (body := message.WhichOneof("body")) in ("broadcast_batch", "broadcast_reply"):
                 self.on_broadcasts(number, message)
+            elif body in ("output_query", "output_reply"):
+                self.on_output(number, message)
             elif body is not None:
                 self._onMessageReceived(inbound.node, message)
 

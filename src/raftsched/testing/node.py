@@ -176,7 +176,7 @@ class LocalNode:
         self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))
         self.core: _PolledCore = _PolledCore(config, self._clock, self)
         self._settings = worker_settings(config)
-        api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth)
+        api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth, hub=self._hub)
         api.guard.start()
         self.handlers = LocalHandlers(api.interceptor)
         for service in api.services:

@@ -632,6 +632,48 @@ class GetResultResponse(_message.Message):
     encoding: ResultEncoding
     def __init__(self, result: _Optional[bytes] = ..., index: _Optional[int] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...
 
+class GetOutputRequest(_message.Message):
+    __slots__ = ("execution_id", "cursor", "wait", "attempt_token", "from_end", "read")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    FROM_END_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    cursor: str
+    wait: _duration_pb2.Duration
+    attempt_token: int
+    from_end: bool
+    read: _job_pb2.ReadOptions
+    def __init__(self, execution_id: _Optional[int] = ..., cursor: _Optional[str] = ..., wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., attempt_token: _Optional[int] = ..., from_end: bool = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetOutputResponse(_message.Message):
+    __slots__ = ("text", "omitted_bytes", "offset", "size", "attempt", "attempt_token", "is_running", "remark", "cursor", "is_finished", "index")
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    OMITTED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    IS_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    REMARK_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    IS_FINISHED_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    text: str
+    omitted_bytes: int
+    offset: int
+    size: int
+    attempt: int
+    attempt_token: int
+    is_running: bool
+    remark: str
+    cursor: str
+    is_finished: bool
+    index: int
+    def __init__(self, text: _Optional[str] = ..., omitted_bytes: _Optional[int] = ..., offset: _Optional[int] = ..., size: _Optional[int] = ..., attempt: _Optional[int] = ..., attempt_token: _Optional[int] = ..., is_running: bool = ..., remark: _Optional[str] = ..., cursor: _Optional[str] = ..., is_finished: bool = ..., index: _Optional[int] = ...) -> None: ...
+
 class WaitForResultsRequest(_message.Message):
     __slots__ = ("job_ids", "execution_ids", "timeout", "job_names")
     JOB_IDS_FIELD_NUMBER: _ClassVar[int]

@@ -75,6 +75,11 @@ class ExecutionServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.GetResultRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_execution__pb2.GetResultResponse.FromString,
                 _registered_method=True)
+        self.GetOutput = channel.unary_unary(
+                '/raftsched.v1.ExecutionService/GetOutput',
+                request_serializer=raftsched_dot_v1_dot_execution__pb2.GetOutputRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_execution__pb2.GetOutputResponse.FromString,
+                _registered_method=True)
         self.WaitForResults = channel.unary_unary(
                 '/raftsched.v1.ExecutionService/WaitForResults',
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.WaitForResultsRequest.SerializeToString,
@@ -168,6 +173,15 @@ class ExecutionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetOutput(self, request, context):
+        """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+        or loses the quorum. Nodes before 0.6.0 lack this call.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def WaitForResults(self, request, context):
         """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
         those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
@@ -250,6 +264,11 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
                     servicer.GetResult,
                     request_deserializer=raftsched_dot_v1_dot_execution__pb2.GetResultRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_execution__pb2.GetResultResponse.SerializeToString,
+            ),
+            'GetOutput': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetOutput,
+                    request_deserializer=raftsched_dot_v1_dot_execution__pb2.GetOutputRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_execution__pb2.GetOutputResponse.SerializeToString,
             ),
             'WaitForResults': grpc.unary_unary_rpc_method_handler(
                     servicer.WaitForResults,
@@ -494,6 +513,33 @@ class ExecutionService(object):
             '/raftsched.v1.ExecutionService/GetResult',
             raftsched_dot_v1_dot_execution__pb2.GetResultRequest.SerializeToString,
             raftsched_dot_v1_dot_execution__pb2.GetResultResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetOutput(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ExecutionService/GetOutput',
+            raftsched_dot_v1_dot_execution__pb2.GetOutputRequest.SerializeToString,
+            raftsched_dot_v1_dot_execution__pb2.GetOutputResponse.FromString,
             options,
             channel_credentials,
             insecure,

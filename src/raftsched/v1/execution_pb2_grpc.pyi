@@ -59,6 +59,11 @@ class ExecutionServiceStub:
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
     """
+    GetOutput: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]
+    """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+    or loses the quorum. Nodes before 0.6.0 lack this call.
+    """
     WaitForResults: _grpc.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
     those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
@@ -109,6 +114,11 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     GetResult: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]  # type: ignore[assignment]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
+    """
+    GetOutput: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]  # type: ignore[assignment]
+    """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+    or loses the quorum. Nodes before 0.6.0 lack this call.
     """
     WaitForResults: _aio.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]  # type: ignore[assignment]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
@@ -205,6 +215,17 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.GetResultResponse, _abc.Awaitable[_execution_pb2.GetResultResponse]]:
         """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
         has succeeded.
+        """
+
+    @_abc_1.abstractmethod
+    def GetOutput(
+        self,
+        request: _execution_pb2.GetOutputRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_execution_pb2.GetOutputResponse, _abc.Awaitable[_execution_pb2.GetOutputResponse]]:
+        """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
+        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
+        or loses the quorum. Nodes before 0.6.0 lack this call.
         """
 
     @_abc_1.abstractmethod

@@ -31,6 +31,7 @@ class LeasedExecution:
     is_done: bool = False
     has_journal: bool = False
     journal_entries: int = 0
+    keeps_long_output: bool = False
 
     @property
     def key(self) -> str:
@@ -144,6 +145,14 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 token=result.leased.token, execution_id=result.leased.execution, output="a line"
             )
             note.progress.value = str(result.leased.token).encode()
+            if result.leased.keeps_long_output:
+                note.output_kind = worker_pb2.OUTPUT_KIND_DISCARD if result.snoozes else worker_pb2.OUTPUT_KIND_FINAL
+                note.output_head, note.omitted_bytes = "a beginning", result.leased.execution % 3
+    for leased in [one.leased for one in batch if one.leased.keeps_long_output and one.leased.execution % 7 == 0]:
+        # The outcome must remove this checkpoint or prevail over it, even if the message is sent again.
+        notes = message.ack.notes if message.HasField("ack") else message.fail.notes
+        kind = worker_pb2.OUTPUT_KIND_CHECKPOINT
+        notes.add(token=leased.token, execution_id=leased.execution, output="so far", output_kind=kind)
     return message
 
 
@@ -167,6 +176,7 @@ def executions_of(batch: worker_pb2.LeaseBatch, kinds: list[worker_pb2.JobKind])
             upstreams=upstreams.get(execution, []),
             has_journal=batch.has_journals,
             journal_entries=batch.journal_entries.get(execution, 0),
+            keeps_long_output=batch.keeps_long_output,
         )
         found.append(leased)
     return found

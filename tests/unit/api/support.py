@@ -71,6 +71,7 @@ class LocalCore:
         self.waiting = 0
         self.node_id, self.peer_ids = 1, frozenset[int]()
         self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
+        self.on_output: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
         self.sent_broadcasts: list[tuple[int, peer_pb2.PeerMessage]] = []
         self._requests = 0
         self._changed = asyncio.Condition()
@@ -116,7 +117,7 @@ class LocalCore:
         await self._notify_waiters()
         return responses
 
-    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+    def send_to_peer(self, peer: int, message: peer_pb2.PeerMessage) -> None:
         self.sent_broadcasts.append((peer, message))
 
     def refusal_of_work(self) -> DisksNearlyFull | None:

@@ -52,7 +52,11 @@ METRICS = "/metrics"
 CONNECT = "/raftsched.v1.WorkerService/Connect"
 SEND_JOBS = "/raftsched.v1.JobService/SendJobs"
 PUBLISH_BROADCASTS = "/raftsched.v1.BroadcastService/PublishBroadcasts"
-LONG_POLLS = ("/raftsched.v1.ExecutionService/WaitForResults", "/raftsched.v1.BroadcastService/ReceiveBroadcasts")
+LONG_POLLS = (
+    "/raftsched.v1.ExecutionService/WaitForResults",
+    "/raftsched.v1.ExecutionService/GetOutput",
+    "/raftsched.v1.BroadcastService/ReceiveBroadcasts",
+)
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
 # serving.
@@ -70,7 +74,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         # Workers may call this too, because handlers read the results of their upstream jobs.
         _ANYONE: "GetResult",
         _VIEW: "GetExecution ListExecutions ListOccurrences ListSkippedOccurrences ListDeadLetters ListFailureGroups"
-        " WaitForResults",
+        " WaitForResults GetOutput",
         _STOP: "CancelExecution DiscardDeadLetters",
         _START: "RetryExecution RetryJob ReplayDeadLetters",
     },

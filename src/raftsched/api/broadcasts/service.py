@@ -44,7 +44,7 @@ class BroadcastService(broadcast_pb2_grpc.BroadcastServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate, self._core = gate, gate.core
         self._buffer = Buffer(OriginId(self._core.node_id, secrets.randbits(64)))
-        self._forwarding = Forwarding(self._buffer, self._core.send_broadcasts)
+        self._forwarding = Forwarding(self._buffer, self._core.send_to_peer)
         # The event of each waiting poll, under each of its topics, and the numbers of those polls and entries.
         self._waiting: dict[Topic, set[asyncio.Event]] = {}
         self._polls = self._awaited_topics = 0

@@ -21,10 +21,12 @@ from raftsched.api.jobs.messages import (
 )
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
+from raftsched.api.output.reading import OutputReader
 from raftsched.api.schedules.excluded_ticks import uses_excluding_calendars, with_excluded_ticks
 from raftsched.api.search.name_history import jobs_to_page, page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import execution_progress
+from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.inputs.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -55,11 +57,13 @@ from raftsched.v1 import execution_pb2, execution_pb2_grpc
 class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     """The gRPC servicer for executions."""
 
-    def __init__(self, gate: CoreGate) -> None:
+    def __init__(self, gate: CoreGate, hub: WorkerHub | None = None) -> None:
+        """`hub` has the streams of this node's workers, from which live output comes."""
         self._gate = gate
         self._core = gate.core
         self._cancelling = ShieldedTasks()
         self._waits = ResultWaits(gate)
+        self._output = OutputReader(gate, hub or WorkerHub())
 
     async def GetExecution(
         self, request: execution_pb2.GetExecutionRequest, context: RpcContext
@@ -125,6 +129,11 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             return execution_pb2.GetResultResponse(
                 result=result, encoding=execution_pb2.ResultEncoding.Name(encoding), index=_index(view)
             )
+
+    async def GetOutput(
+        self, request: execution_pb2.GetOutputRequest, context: RpcContext
+    ) -> execution_pb2.GetOutputResponse:
+        return await self._output.serve(request, context)
 
     async def WaitForResults(
         self, request: execution_pb2.WaitForResultsRequest, context: RpcContext

@@ -11,6 +11,7 @@ LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListE
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup")
 WAIT = Route("POST", "/api/results:wait", "Execution.WaitForResults")
+OUTPUT = Route("GET", "/api/executions/{execution_id}/output", "Execution.GetOutput")
 RECEIVE = Route("POST", "/api/broadcasts:receive", "Broadcast.ReceiveBroadcasts")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
@@ -41,6 +42,7 @@ ROUTES = (
     Route("GET", "/api/jobs/{job_id}/skipped", "Execution.ListSkippedOccurrences"),
     Route("GET", "/api/executions/{execution_id=id}", "Execution.GetExecution"),
     Route("GET", "/api/executions/{execution_id}/result", "Execution.GetResult"),
+    OUTPUT,
     WAIT,
     Route("POST", "/api/executions/{execution_id=id}:cancel", "Execution.CancelExecution"),
     Route("POST", "/api/executions/{execution_id=id}:retry", "Execution.RetryExecution"),

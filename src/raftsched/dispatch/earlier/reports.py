@@ -15,6 +15,7 @@ class Reports(NamedTuple):
     started_command: Callable[[worker_pb2.Started], tuple[Command, int]]
     allows_large_results: bool
     allows_queue_changes: bool
+    keeps_long_output: bool
 
 
 def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
@@ -25,13 +26,31 @@ def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
     return command, ops
 
 
+def _plain_note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[Command, int]]:
+    """A worker may have its lease from a node that has applied the rise to level 6, while this one has not."""
+    for note in notes:
+        if note.output_kind == worker_pb2.OUTPUT_KIND_CHECKPOINT:
+            note.output = ""
+        elif note.output_head and not note.omitted_bytes:
+            note.output = note.output_head + note.output
+        note.ClearField("output_kind")
+    return note_commands(notes, field)
+
+
+def _note_commands_at(level: int) -> Callable[[Sequence[worker_pb2.Note], str], list[tuple[Command, int]]]:
+    if level < levels.NOTES:
+        return lambda _notes, _field: []
+    return note_commands if level >= levels.LIVE_OUTPUT else _plain_note_commands
+
+
 REPORTS = {
     level: Reports(
         fail_commands if level >= levels.FAILURE_BLOCKS else lambda fail: in_parts(*fail_command(fail)),
-        note_commands if level >= levels.NOTES else lambda _notes, _field: [],
+        _note_commands_at(level),
         started_command if level >= levels.START_TIME_PER_LEASE else _started_with_one_time,
         level >= levels.LARGE_VALUES,
         level >= levels.SESSION_QUEUE_CHANGES,
+        level >= levels.LIVE_OUTPUT,
     )
     for level in levels.RELEASE_OF_LEVEL
 }

@@ -22,57 +22,62 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from raftsched.v1 import worker_pb2 as raftsched_dot_v1_dot_worker__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n raftsched/internal/v1/peer.proto\x12\x15raftsched.internal.v1\"\x91\x08\n\x0bPeerMessage\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0e\n\x06report\x18\x04 \x01(\x0c\x12-\n\x05hello\x18\x02 \x01(\x0b\x32\x1c.raftsched.internal.v1.HelloH\x00\x12\x31\n\x07welcome\x18\x03 \x01(\x0b\x32\x1e.raftsched.internal.v1.WelcomeH\x00\x12\x31\n\x07refusal\x18\x05 \x01(\x0b\x32\x1e.raftsched.internal.v1.RefusalH\x00\x12\x36\n\x06\x61ppend\x18\n \x01(\x0b\x32$.raftsched.internal.v1.AppendEntriesH\x00\x12:\n\x0c\x61ppend_reply\x18\x0b \x01(\x0b\x32\".raftsched.internal.v1.AppendReplyH\x00\x12:\n\x0cvote_request\x18\x0c \x01(\x0b\x32\".raftsched.internal.v1.VoteRequestH\x00\x12\x36\n\nvote_reply\x18\r \x01(\x0b\x32 .raftsched.internal.v1.VoteReplyH\x00\x12\x38\n\x0btimeout_now\x18\x0e \x01(\x0b\x32!.raftsched.internal.v1.TimeoutNowH\x00\x12\x31\n\x07\x66orward\x18\x14 \x01(\x0b\x32\x1e.raftsched.internal.v1.ForwardH\x00\x12:\n\x0cread_request\x18\x15 \x01(\x0b\x32\".raftsched.internal.v1.ReadRequestH\x00\x12\x36\n\nread_reply\x18\x16 \x01(\x0b\x32 .raftsched.internal.v1.ReadReplyH\x00\x12>\n\x0e\x63hange_request\x18\x17 \x01(\x0b\x32$.raftsched.internal.v1.ChangeRequestH\x00\x12:\n\x0c\x63hange_reply\x18\x18 \x01(\x0b\x32\".raftsched.internal.v1.ChangeReplyH\x00\x12>\n\x0esnapshot_chunk\x18\x1e \x01(\x0b\x32$.raftsched.internal.v1.SnapshotChunkH\x00\x12>\n\x0esnapshot_reply\x18\x1f \x01(\x0b\x32$.raftsched.internal.v1.SnapshotReplyH\x00\x12@\n\x0f\x62roadcast_batch\x18( \x01(\x0b\x32%.raftsched.internal.v1.BroadcastBatchH\x00\x12@\n\x0f\x62roadcast_reply\x18) \x01(\x0b\x32%.raftsched.internal.v1.BroadcastReplyH\x00\x42\x06\n\x04\x62ody\"\xcd\x01\n\x05Hello\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\n\n\x02to\x18\x03 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x18\n\x10membership_index\x18\x05 \x01(\x04\x12\x0f\n\x07version\x18\x06 \x01(\t\x12\x0b\n\x03run\x18\x07 \x01(\x04\x12\x0f\n\x07release\x18\x08 \x01(\t\x12\x14\n\x0clowest_level\x18\t \x01(\r\x12\x15\n\rhighest_level\x18\n \x01(\r\x12\x12\n\npins_level\x18\x0b \x01(\x08\"$\n\x07Welcome\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0b\n\x03run\x18\x02 \x01(\x04\"N\n\x07Refusal\x12\x0f\n\x07problem\x18\x01 \x01(\t\x12\x1d\n\x10membership_index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x13\n\x11_membership_index\"\xb3\x01\n\rAppendEntries\x12\x12\n\nprev_index\x18\x01 \x01(\x04\x12\x11\n\tprev_term\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x04\x12\x30\n\x07\x65ntries\x18\x04 \x03(\x0b\x32\x1f.raftsched.internal.v1.LogEntry\x12\r\n\x05round\x18\x05 \x01(\x04\x12\x0e\n\x06notice\x18\x06 \x01(\x08\x12\x14\n\x0clacks_quorum\x18\x07 \x01(\x08\";\n\x08LogEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x10\n\x08\x63hecksum\x18\x03 \x01(\x07\"\xce\x01\n\x0b\x41ppendReply\x12\x0f\n\x07success\x18\x01 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x02 \x01(\x04\x12\x12\n\nhint_index\x18\x03 \x01(\x04\x12\x12\n\nlast_index\x18\x04 \x01(\x04\x12\r\n\x05round\x18\x05 \x01(\x04\x12\x16\n\x0eneeds_snapshot\x18\x06 \x01(\x08\x12\x12\n\nprev_index\x18\x07 \x01(\x04\x12\x36\n\x08recovery\x18\x08 \x01(\x0e\x32$.raftsched.internal.v1.RecoveryStage\"|\n\x0bVoteRequest\x12\x10\n\x08pre_vote\x18\x01 \x01(\x08\x12\x10\n\x08\x66or_term\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x12\x11\n\tlast_term\x18\x04 \x01(\x04\x12\x10\n\x08transfer\x18\x05 \x01(\x08\x12\x10\n\x08question\x18\x06 \x01(\x04\"v\n\tVoteReply\x12\x10\n\x08pre_vote\x18\x01 \x01(\x08\x12\x10\n\x08\x66or_term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x0e\n\x06joined\x18\x04 \x01(\x08\x12\x12\n\nis_learner\x18\x05 \x01(\x08\x12\x10\n\x08question\x18\x06 \x01(\x04\"\x0c\n\nTimeoutNow\";\n\x07\x46orward\x12\x10\n\x08\x63ommands\x18\x01 \x03(\x0c\x12\x0b\n\x03ops\x18\x02 \x03(\r\x12\x11\n\turgencies\x18\x03 \x03(\r\"\x19\n\x0bReadRequest\x12\n\n\x02id\x18\x01 \x01(\x04\"&\n\tReadReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\"|\n\rChangeRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12/\n\x03\x61\x64\x64\x18\x02 \x01(\x0b\x32 .raftsched.internal.v1.AddMemberH\x00\x12\x10\n\x06remove\x18\x03 \x01(\rH\x00\x12\x12\n\x08transfer\x18\x04 \x01(\rH\x00\x42\x08\n\x06\x63hange\"*\n\tAddMember\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\"I\n\x0b\x43hangeReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\"\xa6\x01\n\rSnapshotChunk\x12\x10\n\x08transfer\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x12\n\nindex_term\x18\x03 \x01(\x04\x12\x0c\n\x04size\x18\x04 \x01(\x04\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\x12\x0e\n\x06offset\x18\x06 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\x12\x16\n\x0eis_single_pass\x18\x08 \x01(\x08\x12\x0c\n\x04head\x18\t \x01(\x0c\"\x81\x01\n\rSnapshotReply\x12\x10\n\x08transfer\x18\x01 \x01(\x04\x12\x10\n\x08received\x18\x02 \x01(\x04\x12\x0e\n\x06rewind\x18\x03 \x01(\x08\x12\x0f\n\x07\x63orrupt\x18\x04 \x01(\x08\x12\x17\n\x0finstalled_index\x18\x05 \x01(\x04\x12\x12\n\nlacks_room\x18\x06 \x01(\x08\"\x88\x02\n\x0e\x42roadcastBatch\x12\x13\n\x0bincarnation\x18\x01 \x01(\x06\x12\x10\n\x08\x65xchange\x18\x02 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x04\x12\x0f\n\x07through\x18\x04 \x01(\x04\x12\x0e\n\x06newest\x18\x05 \x01(\x04\x12;\n\x08messages\x18\x06 \x03(\x0b\x32).raftsched.internal.v1.ForwardedBroadcast\x12\x37\n\x04lost\x18\x07 \x03(\x0b\x32).raftsched.internal.v1.ForwardedBroadcast\x12\x14\n\x0clost_through\x18\x08 \x01(\x04\x12\x13\n\x0blost_age_ms\x18\t \x01(\x04\"z\n\x12\x46orwardedBroadcast\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\r\n\x05topic\x18\x03 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x0e\n\x06\x61ge_ms\x18\x05 \x01(\x04\x12\x12\n\nrequest_id\x18\x06 \x01(\t\"I\n\x0e\x42roadcastReply\x12\x13\n\x0bincarnation\x18\x01 \x01(\x06\x12\x10\n\x08\x65xchange\x18\x02 \x01(\x04\x12\x10\n\x08received\x18\x03 \x01(\x04*f\n\rRecoveryStage\x12\x1e\n\x1aRECOVERY_STAGE_UNSPECIFIED\x10\x00\x12\x19\n\x15RECOVERY_STAGE_ASKING\x10\x01\x12\x1a\n\x16RECOVERY_STAGE_FILLING\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n raftsched/internal/v1/peer.proto\x12\x15raftsched.internal.v1\x1a\x19raftsched/v1/worker.proto\"\x89\t\n\x0bPeerMessage\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0e\n\x06report\x18\x04 \x01(\x0c\x12-\n\x05hello\x18\x02 \x01(\x0b\x32\x1c.raftsched.internal.v1.HelloH\x00\x12\x31\n\x07welcome\x18\x03 \x01(\x0b\x32\x1e.raftsched.internal.v1.WelcomeH\x00\x12\x31\n\x07refusal\x18\x05 \x01(\x0b\x32\x1e.raftsched.internal.v1.RefusalH\x00\x12\x36\n\x06\x61ppend\x18\n \x01(\x0b\x32$.raftsched.internal.v1.AppendEntriesH\x00\x12:\n\x0c\x61ppend_reply\x18\x0b \x01(\x0b\x32\".raftsched.internal.v1.AppendReplyH\x00\x12:\n\x0cvote_request\x18\x0c \x01(\x0b\x32\".raftsched.internal.v1.VoteRequestH\x00\x12\x36\n\nvote_reply\x18\r \x01(\x0b\x32 .raftsched.internal.v1.VoteReplyH\x00\x12\x38\n\x0btimeout_now\x18\x0e \x01(\x0b\x32!.raftsched.internal.v1.TimeoutNowH\x00\x12\x31\n\x07\x66orward\x18\x14 \x01(\x0b\x32\x1e.raftsched.internal.v1.ForwardH\x00\x12:\n\x0cread_request\x18\x15 \x01(\x0b\x32\".raftsched.internal.v1.ReadRequestH\x00\x12\x36\n\nread_reply\x18\x16 \x01(\x0b\x32 .raftsched.internal.v1.ReadReplyH\x00\x12>\n\x0e\x63hange_request\x18\x17 \x01(\x0b\x32$.raftsched.internal.v1.ChangeRequestH\x00\x12:\n\x0c\x63hange_reply\x18\x18 \x01(\x0b\x32\".raftsched.internal.v1.ChangeReplyH\x00\x12>\n\x0esnapshot_chunk\x18\x1e \x01(\x0b\x32$.raftsched.internal.v1.SnapshotChunkH\x00\x12>\n\x0esnapshot_reply\x18\x1f \x01(\x0b\x32$.raftsched.internal.v1.SnapshotReplyH\x00\x12@\n\x0f\x62roadcast_batch\x18( \x01(\x0b\x32%.raftsched.internal.v1.BroadcastBatchH\x00\x12@\n\x0f\x62roadcast_reply\x18) \x01(\x0b\x32%.raftsched.internal.v1.BroadcastReplyH\x00\x12:\n\x0coutput_query\x18* \x01(\x0b\x32\".raftsched.internal.v1.OutputQueryH\x00\x12:\n\x0coutput_reply\x18+ \x01(\x0b\x32\".raftsched.internal.v1.OutputReplyH\x00\x42\x06\n\x04\x62ody\"\xcd\x01\n\x05Hello\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\n\n\x02to\x18\x03 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x18\n\x10membership_index\x18\x05 \x01(\x04\x12\x0f\n\x07version\x18\x06 \x01(\t\x12\x0b\n\x03run\x18\x07 \x01(\x04\x12\x0f\n\x07release\x18\x08 \x01(\t\x12\x14\n\x0clowest_level\x18\t \x01(\r\x12\x15\n\rhighest_level\x18\n \x01(\r\x12\x12\n\npins_level\x18\x0b \x01(\x08\"$\n\x07Welcome\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0b\n\x03run\x18\x02 \x01(\x04\"N\n\x07Refusal\x12\x0f\n\x07problem\x18\x01 \x01(\t\x12\x1d\n\x10membership_index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x13\n\x11_membership_index\"\xb3\x01\n\rAppendEntries\x12\x12\n\nprev_index\x18\x01 \x01(\x04\x12\x11\n\tprev_term\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x04\x12\x30\n\x07\x65ntries\x18\x04 \x03(\x0b\x32\x1f.raftsched.internal.v1.LogEntry\x12\r\n\x05round\x18\x05 \x01(\x04\x12\x0e\n\x06notice\x18\x06 \x01(\x08\x12\x14\n\x0clacks_quorum\x18\x07 \x01(\x08\";\n\x08LogEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x10\n\x08\x63hecksum\x18\x03 \x01(\x07\"\xce\x01\n\x0b\x41ppendReply\x12\x0f\n\x07success\x18\x01 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x02 \x01(\x04\x12\x12\n\nhint_index\x18\x03 \x01(\x04\x12\x12\n\nlast_index\x18\x04 \x01(\x04\x12\r\n\x05round\x18\x05 \x01(\x04\x12\x16\n\x0eneeds_snapshot\x18\x06 \x01(\x08\x12\x12\n\nprev_index\x18\x07 \x01(\x04\x12\x36\n\x08recovery\x18\x08 \x01(\x0e\x32$.raftsched.internal.v1.RecoveryStage\"|\n\x0bVoteRequest\x12\x10\n\x08pre_vote\x18\x01 \x01(\x08\x12\x10\n\x08\x66or_term\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x12\x11\n\tlast_term\x18\x04 \x01(\x04\x12\x10\n\x08transfer\x18\x05 \x01(\x08\x12\x10\n\x08question\x18\x06 \x01(\x04\"v\n\tVoteReply\x12\x10\n\x08pre_vote\x18\x01 \x01(\x08\x12\x10\n\x08\x66or_term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x0e\n\x06joined\x18\x04 \x01(\x08\x12\x12\n\nis_learner\x18\x05 \x01(\x08\x12\x10\n\x08question\x18\x06 \x01(\x04\"\x0c\n\nTimeoutNow\";\n\x07\x46orward\x12\x10\n\x08\x63ommands\x18\x01 \x03(\x0c\x12\x0b\n\x03ops\x18\x02 \x03(\r\x12\x11\n\turgencies\x18\x03 \x03(\r\"\x19\n\x0bReadRequest\x12\n\n\x02id\x18\x01 \x01(\x04\"&\n\tReadReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\"|\n\rChangeRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12/\n\x03\x61\x64\x64\x18\x02 \x01(\x0b\x32 .raftsched.internal.v1.AddMemberH\x00\x12\x10\n\x06remove\x18\x03 \x01(\rH\x00\x12\x12\n\x08transfer\x18\x04 \x01(\rH\x00\x42\x08\n\x06\x63hange\"*\n\tAddMember\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\"I\n\x0b\x43hangeReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\"\xa6\x01\n\rSnapshotChunk\x12\x10\n\x08transfer\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x12\n\nindex_term\x18\x03 \x01(\x04\x12\x0c\n\x04size\x18\x04 \x01(\x04\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\x12\x0e\n\x06offset\x18\x06 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\x12\x16\n\x0eis_single_pass\x18\x08 \x01(\x08\x12\x0c\n\x04head\x18\t \x01(\x0c\"\x81\x01\n\rSnapshotReply\x12\x10\n\x08transfer\x18\x01 \x01(\x04\x12\x10\n\x08received\x18\x02 \x01(\x04\x12\x0e\n\x06rewind\x18\x03 \x01(\x08\x12\x0f\n\x07\x63orrupt\x18\x04 \x01(\x08\x12\x17\n\x0finstalled_index\x18\x05 \x01(\x04\x12\x12\n\nlacks_room\x18\x06 \x01(\x08\"\x88\x02\n\x0e\x42roadcastBatch\x12\x13\n\x0bincarnation\x18\x01 \x01(\x06\x12\x10\n\x08\x65xchange\x18\x02 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x04\x12\x0f\n\x07through\x18\x04 \x01(\x04\x12\x0e\n\x06newest\x18\x05 \x01(\x04\x12;\n\x08messages\x18\x06 \x03(\x0b\x32).raftsched.internal.v1.ForwardedBroadcast\x12\x37\n\x04lost\x18\x07 \x03(\x0b\x32).raftsched.internal.v1.ForwardedBroadcast\x12\x14\n\x0clost_through\x18\x08 \x01(\x04\x12\x13\n\x0blost_age_ms\x18\t \x01(\x04\"z\n\x12\x46orwardedBroadcast\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\r\n\x05topic\x18\x03 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x0e\n\x06\x61ge_ms\x18\x05 \x01(\x04\x12\x12\n\nrequest_id\x18\x06 \x01(\t\"I\n\x0e\x42roadcastReply\x12\x13\n\x0bincarnation\x18\x01 \x01(\x06\x12\x10\n\x08\x65xchange\x18\x02 \x01(\x04\x12\x10\n\x08received\x18\x03 \x01(\x04\"X\n\x0bOutputQuery\x12\n\n\x02id\x18\x01 \x01(\x06\x12\x0f\n\x07session\x18\x02 \x01(\x04\x12,\n\x07request\x18\x03 \x01(\x0b\x32\x1b.raftsched.v1.OutputRequest\"[\n\x0bOutputReply\x12\n\n\x02id\x18\x01 \x01(\x06\x12(\n\x05\x63hunk\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.OutputChunk\x12\x16\n\x0eis_unsupported\x18\x03 \x01(\x08*f\n\rRecoveryStage\x12\x1e\n\x1aRECOVERY_STAGE_UNSPECIFIED\x10\x00\x12\x19\n\x15RECOVERY_STAGE_ASKING\x10\x01\x12\x1a\n\x16RECOVERY_STAGE_FILLING\x10\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.internal.v1.peer_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_RECOVERYSTAGE']._serialized_start=3281
-  _globals['_RECOVERYSTAGE']._serialized_end=3383
-  _globals['_PEERMESSAGE']._serialized_start=60
-  _globals['_PEERMESSAGE']._serialized_end=1101
-  _globals['_HELLO']._serialized_start=1104
-  _globals['_HELLO']._serialized_end=1309
-  _globals['_WELCOME']._serialized_start=1311
-  _globals['_WELCOME']._serialized_end=1347
-  _globals['_REFUSAL']._serialized_start=1349
-  _globals['_REFUSAL']._serialized_end=1427
-  _globals['_APPENDENTRIES']._serialized_start=1430
-  _globals['_APPENDENTRIES']._serialized_end=1609
-  _globals['_LOGENTRY']._serialized_start=1611
-  _globals['_LOGENTRY']._serialized_end=1670
-  _globals['_APPENDREPLY']._serialized_start=1673
-  _globals['_APPENDREPLY']._serialized_end=1879
-  _globals['_VOTEREQUEST']._serialized_start=1881
-  _globals['_VOTEREQUEST']._serialized_end=2005
-  _globals['_VOTEREPLY']._serialized_start=2007
-  _globals['_VOTEREPLY']._serialized_end=2125
-  _globals['_TIMEOUTNOW']._serialized_start=2127
-  _globals['_TIMEOUTNOW']._serialized_end=2139
-  _globals['_FORWARD']._serialized_start=2141
-  _globals['_FORWARD']._serialized_end=2200
-  _globals['_READREQUEST']._serialized_start=2202
-  _globals['_READREQUEST']._serialized_end=2227
-  _globals['_READREPLY']._serialized_start=2229
-  _globals['_READREPLY']._serialized_end=2267
-  _globals['_CHANGEREQUEST']._serialized_start=2269
-  _globals['_CHANGEREQUEST']._serialized_end=2393
-  _globals['_ADDMEMBER']._serialized_start=2395
-  _globals['_ADDMEMBER']._serialized_end=2437
-  _globals['_CHANGEREPLY']._serialized_start=2439
-  _globals['_CHANGEREPLY']._serialized_end=2512
-  _globals['_SNAPSHOTCHUNK']._serialized_start=2515
-  _globals['_SNAPSHOTCHUNK']._serialized_end=2681
-  _globals['_SNAPSHOTREPLY']._serialized_start=2684
-  _globals['_SNAPSHOTREPLY']._serialized_end=2813
-  _globals['_BROADCASTBATCH']._serialized_start=2816
-  _globals['_BROADCASTBATCH']._serialized_end=3080
-  _globals['_FORWARDEDBROADCAST']._serialized_start=3082
-  _globals['_FORWARDEDBROADCAST']._serialized_end=3204
-  _globals['_BROADCASTREPLY']._serialized_start=3206
-  _globals['_BROADCASTREPLY']._serialized_end=3279
+  _globals['_RECOVERYSTAGE']._serialized_start=3611
+  _globals['_RECOVERYSTAGE']._serialized_end=3713
+  _globals['_PEERMESSAGE']._serialized_start=87
+  _globals['_PEERMESSAGE']._serialized_end=1248
+  _globals['_HELLO']._serialized_start=1251
+  _globals['_HELLO']._serialized_end=1456
+  _globals['_WELCOME']._serialized_start=1458
+  _globals['_WELCOME']._serialized_end=1494
+  _globals['_REFUSAL']._serialized_start=1496
+  _globals['_REFUSAL']._serialized_end=1574
+  _globals['_APPENDENTRIES']._serialized_start=1577
+  _globals['_APPENDENTRIES']._serialized_end=1756
+  _globals['_LOGENTRY']._serialized_start=1758
+  _globals['_LOGENTRY']._serialized_end=1817
+  _globals['_APPENDREPLY']._serialized_start=1820
+  _globals['_APPENDREPLY']._serialized_end=2026
+  _globals['_VOTEREQUEST']._serialized_start=2028
+  _globals['_VOTEREQUEST']._serialized_end=2152
+  _globals['_VOTEREPLY']._serialized_start=2154
+  _globals['_VOTEREPLY']._serialized_end=2272
+  _globals['_TIMEOUTNOW']._serialized_start=2274
+  _globals['_TIMEOUTNOW']._serialized_end=2286
+  _globals['_FORWARD']._serialized_start=2288
+  _globals['_FORWARD']._serialized_end=2347
+  _globals['_READREQUEST']._serialized_start=2349
+  _globals['_READREQUEST']._serialized_end=2374
+  _globals['_READREPLY']._serialized_start=2376
+  _globals['_READREPLY']._serialized_end=2414
+  _globals['_CHANGEREQUEST']._serialized_start=2416
+  _globals['_CHANGEREQUEST']._serialized_end=2540
+  _globals['_ADDMEMBER']._serialized_start=2542
+  _globals['_ADDMEMBER']._serialized_end=2584
+  _globals['_CHANGEREPLY']._serialized_start=2586
+  _globals['_CHANGEREPLY']._serialized_end=2659
+  _globals['_SNAPSHOTCHUNK']._serialized_start=2662
+  _globals['_SNAPSHOTCHUNK']._serialized_end=2828
+  _globals['_SNAPSHOTREPLY']._serialized_start=2831
+  _globals['_SNAPSHOTREPLY']._serialized_end=2960
+  _globals['_BROADCASTBATCH']._serialized_start=2963
+  _globals['_BROADCASTBATCH']._serialized_end=3227
+  _globals['_FORWARDEDBROADCAST']._serialized_start=3229
+  _globals['_FORWARDEDBROADCAST']._serialized_end=3351
+  _globals['_BROADCASTREPLY']._serialized_start=3353
+  _globals['_BROADCASTREPLY']._serialized_end=3426
+  _globals['_OUTPUTQUERY']._serialized_start=3428
+  _globals['_OUTPUTQUERY']._serialized_end=3516
+  _globals['_OUTPUTREPLY']._serialized_start=3518
+  _globals['_OUTPUTREPLY']._serialized_end=3609
 # @@protoc_insertion_point(module_scope)

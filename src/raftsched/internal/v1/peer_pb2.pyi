@@ -1,3 +1,4 @@
+from raftsched.v1 import worker_pb2 as _worker_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -16,7 +17,7 @@ RECOVERY_STAGE_ASKING: RecoveryStage
 RECOVERY_STAGE_FILLING: RecoveryStage
 
 class PeerMessage(_message.Message):
-    __slots__ = ("term", "report", "hello", "welcome", "refusal", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "forward", "read_request", "read_reply", "change_request", "change_reply", "snapshot_chunk", "snapshot_reply", "broadcast_batch", "broadcast_reply")
+    __slots__ = ("term", "report", "hello", "welcome", "refusal", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "forward", "read_request", "read_reply", "change_request", "change_reply", "snapshot_chunk", "snapshot_reply", "broadcast_batch", "broadcast_reply", "output_query", "output_reply")
     TERM_FIELD_NUMBER: _ClassVar[int]
     REPORT_FIELD_NUMBER: _ClassVar[int]
     HELLO_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +37,8 @@ class PeerMessage(_message.Message):
     SNAPSHOT_REPLY_FIELD_NUMBER: _ClassVar[int]
     BROADCAST_BATCH_FIELD_NUMBER: _ClassVar[int]
     BROADCAST_REPLY_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_QUERY_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_REPLY_FIELD_NUMBER: _ClassVar[int]
     term: int
     report: bytes
     hello: Hello
@@ -55,7 +58,9 @@ class PeerMessage(_message.Message):
     snapshot_reply: SnapshotReply
     broadcast_batch: BroadcastBatch
     broadcast_reply: BroadcastReply
-    def __init__(self, term: _Optional[int] = ..., report: _Optional[bytes] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., read_request: _Optional[_Union[ReadRequest, _Mapping]] = ..., read_reply: _Optional[_Union[ReadReply, _Mapping]] = ..., change_request: _Optional[_Union[ChangeRequest, _Mapping]] = ..., change_reply: _Optional[_Union[ChangeReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., broadcast_batch: _Optional[_Union[BroadcastBatch, _Mapping]] = ..., broadcast_reply: _Optional[_Union[BroadcastReply, _Mapping]] = ...) -> None: ...
+    output_query: OutputQuery
+    output_reply: OutputReply
+    def __init__(self, term: _Optional[int] = ..., report: _Optional[bytes] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., read_request: _Optional[_Union[ReadRequest, _Mapping]] = ..., read_reply: _Optional[_Union[ReadReply, _Mapping]] = ..., change_request: _Optional[_Union[ChangeRequest, _Mapping]] = ..., change_reply: _Optional[_Union[ChangeReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., broadcast_batch: _Optional[_Union[BroadcastBatch, _Mapping]] = ..., broadcast_reply: _Optional[_Union[BroadcastReply, _Mapping]] = ..., output_query: _Optional[_Union[OutputQuery, _Mapping]] = ..., output_reply: _Optional[_Union[OutputReply, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("node", "cluster", "to", "address", "membership_index", "version", "run", "release", "lowest_level", "highest_level", "pins_level")
@@ -324,3 +329,23 @@ class BroadcastReply(_message.Message):
     exchange: int
     received: int
     def __init__(self, incarnation: _Optional[int] = ..., exchange: _Optional[int] = ..., received: _Optional[int] = ...) -> None: ...
+
+class OutputQuery(_message.Message):
+    __slots__ = ("id", "session", "request")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    session: int
+    request: _worker_pb2.OutputRequest
+    def __init__(self, id: _Optional[int] = ..., session: _Optional[int] = ..., request: _Optional[_Union[_worker_pb2.OutputRequest, _Mapping]] = ...) -> None: ...
+
+class OutputReply(_message.Message):
+    __slots__ = ("id", "chunk", "is_unsupported")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    CHUNK_FIELD_NUMBER: _ClassVar[int]
+    IS_UNSUPPORTED_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    chunk: _worker_pb2.OutputChunk
+    is_unsupported: bool
+    def __init__(self, id: _Optional[int] = ..., chunk: _Optional[_Union[_worker_pb2.OutputChunk, _Mapping]] = ..., is_unsupported: bool = ...) -> None: ...

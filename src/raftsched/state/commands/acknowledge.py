@@ -15,7 +15,14 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
 from raftsched.state.rules.children import returning
-from raftsched.state.rules.executions import failing_handlers, lease_blocks, outlier_detection, reports, run_times
+from raftsched.state.rules.executions import (
+    failing_handlers,
+    lease_blocks,
+    outlier_detection,
+    outputs,
+    reports,
+    run_times,
+)
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED, is_in
@@ -56,6 +63,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
         outlier_detection.note_successes(context, leased)
         failing_handlers.count_successes(context, leased)
+        outputs.drop_checkpoints(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
     if stale:
         holders.on_reports(context, blocks, leased, stale)

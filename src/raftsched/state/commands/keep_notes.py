@@ -7,7 +7,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import notes
+from raftsched.state.rules.executions import notes, outputs
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
 
@@ -29,8 +29,7 @@ def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> A
     for execution_key, note in zip(asked, command.notes, strict=True):
         if (execution_row := found.get(execution_key)) is None or not note.token:
             continue
-        if note.output:
-            notes.keep_output(context, execution_key, execution_row, note.token, note.output)
+        outputs.keep(context, execution_key, execution_row, note)
         if note.HasField("progress"):
             notes.keep_progress(context, execution_key, execution_row, note.token, note.progress)
     return Acknowledged(())
@@ -40,8 +39,11 @@ def check_note(note: worker_pb2.Note, field: str) -> None:
     """Raises InvalidField if the note's output or progress is too large, or `progress.total` is negative or
     not finite.
     """
+    is_final = note.output_kind == worker_pb2.OUTPUT_KIND_FINAL
+    most_output = limits.LONG_OUTPUT_MAX_BYTES if is_final else limits.OUTPUT_MAX_BYTES
     for name, size, most in (
-        ("output", len(note.output.encode()), limits.OUTPUT_MAX_BYTES),
+        ("omitted_bytes", note.omitted_bytes, limits.OUTPUT_OFFSET_LIMIT),
+        ("output", len(note.output_head.encode()) + len(note.output.encode()), most_output),
         ("progress.value", len(note.progress.value), limits.PROGRESS_MAX_BYTES),
         ("progress.message", len(note.progress.message), limits.PROGRESS_MESSAGE_MAX_LENGTH),
     ):

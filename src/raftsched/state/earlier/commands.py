@@ -134,6 +134,9 @@ def _decode(level: int, data: bytes) -> Command:
         command.evict.large_only = command.evict.spares_own_retention = False
     if level < levels.AT_MOST_ONCE:
         _clear_start_claims(command)
+    for note in command.keep_notes.notes if level < levels.LIVE_OUTPUT else ():
+        for field in ("output_head", "omitted_bytes", "output_kind"):
+            note.ClearField(field)
     if level < levels.FIRING_CREATES:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:

@@ -12,7 +12,7 @@ from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import attempt_rows, families, shared_attempts, superseded
+from raftsched.store.executions import attempt_rows, families, output_rows, shared_attempts, superseded
 from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
@@ -89,8 +89,8 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.Attemp
 
 
 def output_of(view: View, execution: int, token: int) -> str:
-    """Returns the stored log output of the attempt with this fencing token; empty if there is none."""
-    return (view.get(view.tables.outputs, keys.attempt(keys.pack_id(execution), token)) or b"").decode()
+    """Returns the last 8 KiB of the stored output of the attempt with this fencing token; empty if there is none."""
+    return output_rows.summary(view, keys.attempt(keys.pack_id(execution), token))
 
 
 def last_progress(view: View, execution: int) -> ProgressRow | None:

@@ -12,7 +12,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View, level_of
-from raftsched.store.executions import families, journals, trees
+from raftsched.store.executions import families, journals, output_rows, trees
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
@@ -88,10 +88,13 @@ class HistorySurvey:
         payload_bytes = row.payload_bytes if is_newest or row.flags & rows.OWN_PAYLOAD else 0
         # LMDB rounds a row of more than half a page up to whole pages.
         padding_bytes = -(payload_bytes + _ROW_BYTES) % _PAGE_BYTES if 2 * payload_bytes > _PAGE_BYTES else 0
-        size_bytes = read_bytes + result_bytes + payload_bytes + padding_bytes + self._shared_bytes
+        output_bytes = output_rows.trimmable_bytes(view, execution_key)
+        size_bytes = read_bytes + result_bytes + output_bytes + payload_bytes + padding_bytes + self._shared_bytes
         large_bytes = result_bytes if result_bytes >= LARGE_BYTES else 0
         if is_newest and (payload_bytes >= LARGE_BYTES or (children and large_bytes)):
             large_bytes = size_bytes
+        elif output_bytes >= LARGE_BYTES:
+            large_bytes += output_bytes
         profile = get_profile(view, job_row[rows.JOB_PROFILE])
         is_default = not (profile.retention_age_ms or profile.retention_executions)
         is_old = max(row.leased_ms, row.ended_ms) <= self._old_until_ms
@@ -119,14 +122,16 @@ def _has_reader(view: View, executions: ExecutionReader, packed_job: bytes) -> b
 
 
 def _notes_bytes(view: View, execution_key: bytes) -> int:
-    """Returns the size of the execution's attempts, output, progress and journal."""
+    """Returns the size of the execution's attempts, progress and journal, and of the tails of its output."""
 
     def first_rows_bytes(table: Table, prefix: bytes) -> int:
         found = islice(with_prefix(view, table, prefix), _MOST_ROWS)
         return sum(len(key) + len(value) + _ROW_BYTES for key, value in found)
 
     tables = view.tables
-    size_bytes = sum(first_rows_bytes(one, execution_key) for one in (tables.attempts, tables.outputs, tables.progress))
+    size_bytes = sum(first_rows_bytes(one, execution_key) for one in (tables.attempts, tables.progress))
+    for key, row_bytes in output_rows.sizes(view, execution_key):
+        size_bytes += len(key) + row_bytes - output_rows.excess_bytes(row_bytes) + _ROW_BYTES
     if journal := journals.of_execution(view, keys.unpack_id(execution_key)):
         start_bytes = first_rows_bytes(tables.families, families.key_of(families.JOURNAL, journal.id))
         size_bytes += start_bytes * max(journal.length, _MOST_ROWS) // _MOST_ROWS

@@ -81,7 +81,9 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "namespace": namespace,
         "id": ids.get(kind),
         "job_id": ids.get("job"),
-        "execution_id": ids.get("execution") if re.fullmatch(r"GetResult|.*(Children|Journal|Wait)", name) else None,
+        "execution_id": ids.get("execution")
+        if re.fullmatch(r"GetResult|.*(Output|Children|Journal|Wait)", name)
+        else None,
         "execution_ids": [ids.get("execution", 0)],
         "filter": {"namespace": namespace} if namespace else None,
         "job": {"id": ids.get("job"), "priority": 3} if name == "UpdateJob" else job,

@@ -20,6 +20,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import task_versions
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
+from raftsched.v1.worker_pb2 import Note, OutputKind
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.any_order import QUEUES, AnyOrder
 from tests.unit.state.support.applications import drawn_application
@@ -346,13 +347,16 @@ class AnyCommand(AnyOrder):
         self.node.do(command)
 
     @precondition(lambda self: self.blocks)
-    @rule(data=st.data(), output=st.sampled_from(["", "a line"]), sequence=st.integers(0, 3))
+    @rule(data=st.data(), output=st.sampled_from(["", "a line", "é" * 7_000]), sequence=st.integers(0, 3))
     def keep_notes(self, data: st.DataObject, output: str, sequence: int) -> None:
         block = data.draw(st.sampled_from(self.blocks))
+        kind, omitted_bytes = data.draw(st.sampled_from(OutputKind.keys())), data.draw(st.sampled_from([0, 5]))
+        output = output if kind == "OUTPUT_KIND_FINAL" else output[:10]
         command = command_pb2.KeepNotes()
         for execution in block.executions[:5]:
             progress = {"value": b"1", "sequence": sequence} if sequence else None
-            command.notes.add(token=block.token, execution_id=execution, output=output, progress=progress)
+            note = command.notes.add(token=block.token, execution_id=execution, output=output, progress=progress)
+            note.MergeFrom(Note(output_head=output[:1], omitted_bytes=omitted_bytes, output_kind=kind))
         self.node.do(command)
 
     @rule(key=st.sampled_from(["x", "y"]), records_start=st.booleans(), data=st.data())

@@ -1,31 +1,12 @@
-"""Stores what a running handler reports: the output (log text) of each attempt, and the execution's latest progress."""
+"""Stores the latest progress that an execution's handler has reported."""
 
 from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions.attempts import drop_oldest
 from raftsched.state.rules.executions.transitions import FAIL
 from raftsched.store import keys, rows
-from raftsched.store.executions import shared_attempts
-from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.v1 import worker_pb2
-
-
-def keep_output(context: ApplyContext, execution_key: bytes, execution_row: bytes, token: int, output: str) -> None:
-    """Stores the output of the attempt with this fencing token, if it is the current or a recorded earlier attempt.
-
-    Earlier attempts are accepted because of run timeouts: if the cluster ends such an attempt first, the worker sends
-    the output only when it has learned of that.
-    """
-    if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token:
-        recorded = shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key))
-        if all(attempt.token != token for attempt in recorded):
-            return
-    context.writer.put(context.tables.outputs, keys.attempt(execution_key, token), output.encode())
-    # An execution keeps the records of MAX_ATTEMPTS unsuccessful attempts. One more output is kept, for the successful
-    # attempt.
-    drop_oldest(context, context.tables.outputs, execution_key, keep=MAX_ATTEMPTS + 1)
 
 
 def keep_progress(

@@ -5,8 +5,9 @@ minimum age, so that its caller can fetch the result, and while it is the latest
 The steps of a one-off workflow count that age from the end of the last one (open_workflows.py).
 A success also stays while it shows that its job has recovered (recoveries.py).
 
-The stages for large values remove a large result, and keep the execution. A one-off with a large payload goes as a
-whole, since a job is read, compared and triggered with its payload. So does a child with a large result.
+The stages for large values remove a large result, cut long output to its tail, and keep the execution. A one-off with a
+large payload goes as a whole, since a job is read, compared and triggered with its payload. So does a child with a
+large result.
 """
 
 import numpy as np
@@ -17,6 +18,7 @@ from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies.result_readers import ResultReaders
+from raftsched.state.rules.executions import outputs
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import corrected_ms, end_ms, is_closed
 from raftsched.state.rules.retention.open_workflows import OpenWorkflows
@@ -24,7 +26,7 @@ from raftsched.state.rules.retention.ordered_removal import OrderedRemoval
 from raftsched.state.rules.retention.recoveries import Recoveries
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
-from raftsched.store.executions import families
+from raftsched.store.executions import families, output_rows
 from raftsched.store.executions.values import Reference
 from raftsched.store.records.expiry_rows import Awaited
 
@@ -88,7 +90,12 @@ class Eviction:
             if (isinstance(result, Reference) and result.value_bytes >= LARGE_BYTES)
             or rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) >= LARGE_BYTES
             or rows.number_at(row, rows.EXECUTION_FIRED_MS) > self._old_until_ms
+            or self._output_bytes(key) >= LARGE_BYTES
         }
+
+    def _output_bytes(self, execution_key: bytes) -> int:
+        writer = self._context.writer
+        return output_rows.trimmable_bytes(writer, execution_key) if writer.has_rows(writer.tables.outputs) else 0
 
     def _find_terminal(self, start: int, end: int) -> tuple[list[int], int]:
         """Returns the first terminal executions in the range, and the id up to which that list is complete."""
@@ -123,13 +130,18 @@ class Eviction:
         record_stays = removal.is_blocked(job, execution_row) or (
             is_newest and removal.survivor_before(execution_row) != keys.NO_EXECUTION
         )
-        result_bytes = 0
+        result_bytes = output_bytes = 0
         if self._command.large_only:
             is_child = families.range_of(context.writer, job) is not None
             is_large = is_child or rows.number_at(execution_row, rows.EXECUTION_PAYLOAD_BYTES) >= LARGE_BYTES
+            output_bytes = self._output_bytes(execution_key)
+            if is_child and output_bytes >= LARGE_BYTES:
+                # Long output is no reason to remove a child.
+                payload_bytes = rows.number_at(execution_row, rows.EXECUTION_PAYLOAD_BYTES)
+                is_large = max(payload_bytes, context.executions.result_bytes(execution_key)) >= LARGE_BYTES
             record_stays |= not (is_newest and is_large)
             result_bytes = 0 if is_child else context.executions.result_bytes(execution_key)
-        if record_stays and result_bytes < LARGE_BYTES:
+        if record_stays and max(result_bytes, output_bytes) < LARGE_BYTES:
             return
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED and self._workflows.need(execution_row[rows.EXECUTION_JOB]):
             return
@@ -140,8 +152,7 @@ class Eviction:
             and not readers.need(execution_key, execution_row)
         ):
             if record_stays:
-                self._count(execution_row, result_bytes)
-                self._losing_results.append(keys.unpack_id(execution_key))
+                self._count(execution_row, self._remove_large_values(execution_key, result_bytes, output_bytes))
                 return
             self._count(execution_row, self._size_bytes(execution_key, execution_row, job_row if is_newest else b""))
             removal.remove(job, execution_key, execution_row)
@@ -151,6 +162,14 @@ class Eviction:
             removal.step_over(job, execution_key)
         if job in removal.jobs_with_waiters:
             expiry.wake(context, job, keys.unpack_id(execution_key), Awaited.OLDER)
+
+    def _remove_large_values(self, execution_key: bytes, result_bytes: int, output_bytes: int) -> int:
+        """Removes the result and trims the output, each only if it is large. Returns the bytes that this frees."""
+        if result_bytes >= LARGE_BYTES:
+            self._losing_results.append(keys.unpack_id(execution_key))
+        if output_bytes >= LARGE_BYTES:
+            outputs.trim(self._context, execution_key, keep_bytes=0)
+        return sum(one for one in (result_bytes, output_bytes) if one >= LARGE_BYTES)
 
     def _is_spared(self, job_row: bytes) -> bool:
         if not self._command.spares_own_retention:
@@ -166,6 +185,7 @@ class Eviction:
     def _size_bytes(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> int:
         """`job_row` is empty if the job stays."""
         size_bytes = len(execution_row) + len(job_row) + self._context.executions.result_bytes(execution_key)
+        size_bytes += self._output_bytes(execution_key)
         if job_row or execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
             size_bytes += int.from_bytes(execution_row[rows.EXECUTION_PAYLOAD_BYTES])
         return size_bytes
