@@ -82,7 +82,7 @@ def _abandon(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
     is_leased = row.status in (ExecutionState.LEASED, ExecutionState.RUNNING)
     is_held = is_leased or any(one.session == row.session for one in key_holders.handlers_of(context.writer, execution))
     if not (is_held and session and session.grace_ms):
-        raise InvalidField("applies only to a run whose worker is absent; cancel it instead", field="abandon")
+        raise InvalidField("applies only while the cluster waits for a run's absent worker", field="abandon")
     if is_leased:
         if cancelling.has_open_family(context, execution_key):
             cancelling.cancel_below_execution(context, execution_key)

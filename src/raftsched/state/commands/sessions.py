@@ -346,14 +346,10 @@ def _lose_block(
     if context.level >= levels.AT_MOST_ONCE:
         leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
         if (graces_ms := at_most_once.graces_ms(context, leased)) is not None:
-            has_begun, silent_ms = (
-                at_most_once.have_begun(context, leased),
-                context.now_ms - context.sessions[session].expiry_ms,
-            )
-            is_kept, is_released = (
-                has_begun & (graces_ms > silent_ms) & (kept_ms is not None),
-                (graces_ms > 0) & ~has_begun,
-            )
+            has_begun = at_most_once.have_begun(context, leased)
+            expired_for_ms = context.now_ms - context.sessions[session].expiry_ms
+            is_kept = has_begun & (graces_ms > expired_for_ms) & (kept_ms is not None)
+            is_released = (graces_ms > 0) & ~has_begun
             if kept_ms is not None:
                 kept_ms.update(graces_ms[is_kept].tolist())
             if released := leased.where(is_released):
