@@ -12,7 +12,7 @@ from tests.dashboard.visitor import Visitor
 pytestmark = pytest.mark.cluster
 
 VIEWS = {
-    "": ["No worker serves the queue exports", "dead letters.", "with a peak of", "ConnectionRefusedError", "worker-1"],
+    "": ["No worker serves the queue exports", "mail.send", "with a peak of", "ConnectionRefusedError", "worker-1"],
     "failures": ["the mail relay turned away message 70416", "5 dead letters"],
     "alerts": ["tax-export", "stuck-exports"],
     "jobs?handler=billing.invoice": ["nightly-invoices", "At 02:30 every day, with exceptions"],
@@ -42,9 +42,11 @@ def test_every_page(visitor: Visitor, shop: Shop) -> None:
 @pytest.mark.parametrize("screen", ["desktop"])
 def test_the_overview_leads_to_the_failing_step(visitor: Visitor, shop: Shop) -> None:
     visitor.open(shop.url)
-    problem = visitor.card("Problems").locator(".notice", has_text="The step warehouse / clean-returns has failed")
-    visitor.sees("Since", "column return_reason is missing", within=problem)
-    problem.get_by_role("link").click()
+    # The step has a row in the table of causes, or else a line below it, but never both.
+    problem = visitor.card("Problems").locator("tr, li", has_text="warehouse / clean-returns")
+    expect(problem).to_have_count(1)
+    visitor.sees("column return_reason is missing", within=problem)
+    problem.get_by_role("link").first.click()
     visitor.sees("Dead letter", within=visitor.heading)
 
 

@@ -1630,7 +1630,9 @@ type HealthProblem struct {
 	// A one-line summary of the latest error.
 	Error string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
 	// The name of an ejected worker. Since 0.6.0.
-	Worker        string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The id of the FailureGroup of execution_id, if that has failed. Since 0.6.0.
+	FailureGroup  string `protobuf:"bytes,19,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,6 +1789,13 @@ func (x *HealthProblem) GetError() string {
 func (x *HealthProblem) GetWorker() string {
 	if x != nil {
 		return x.Worker
+	}
+	return ""
+}
+
+func (x *HealthProblem) GetFailureGroup() string {
+	if x != nil {
+		return x.FailureGroup
 	}
 	return ""
 }
@@ -3004,7 +3013,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x0ffitting_max_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\rfittingMaxAge\x12I\n" +
 	"\x13fitting_request_ids\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11fittingRequestIds\x12E\n" +
 	"\x11fitting_audit_age\x18\n" +
-	" \x01(\v2\x19.google.protobuf.DurationR\x0ffittingAuditAge\"\xaa\x04\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0ffittingAuditAge\"\xcf\x04\n" +
 	"\rHealthProblem\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.raftsched.v1.HealthProblemKindR\x04kind\x12\x16\n" +
 	"\x06severe\x18\x02 \x01(\bR\x06severe\x12\x18\n" +
@@ -3027,7 +3036,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x04step\x18\x0f \x01(\tR\x04step\x12\x18\n" +
 	"\achannel\x18\x10 \x01(\tR\achannel\x12\x14\n" +
 	"\x05error\x18\x11 \x01(\tR\x05error\x12\x16\n" +
-	"\x06worker\x18\x12 \x01(\tR\x06worker\"N\n" +
+	"\x06worker\x18\x12 \x01(\tR\x06worker\x12#\n" +
+	"\rfailure_group\x18\x13 \x01(\tR\ffailureGroup\"N\n" +
 	"\x05Alarm\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.raftsched.v1.AlarmKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xa5\x01\n" +

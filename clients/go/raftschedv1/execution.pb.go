@@ -1983,10 +1983,11 @@ func (x *ListDeadLettersResponse) GetProgress() *SearchProgress {
 	return nil
 }
 
-// Failures of one error class whose messages differ only in numbers, ids and the like.
+// Failures of one task and error class whose messages differ only in values, such as paths, numbers and quoted strings.
+// Below cluster level 6, a group spans all tasks, and ignores only numbers and ids.
 type FailureGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 12 hexadecimal digits, the same on every node and at any time.
+	// 12 hexadecimal digits, the same on every node. Level 6 changes the ids, and filters still accept the earlier ones.
 	Id         string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ErrorClass string `protobuf:"bytes,2,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The shared message, with * for the parts that vary.
@@ -2002,7 +2003,14 @@ type FailureGroup struct {
 	// Up to 10 of the handlers that failed.
 	Handlers []string `protobuf:"bytes,9,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// Up to 10 of the workflows' steps that failed, the latest first.
-	Steps         []*FailedStep `protobuf:"bytes,10,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*FailedStep `protobuf:"bytes,10,rep,name=steps,proto3" json:"steps,omitempty"`
+	// The handler. For a shell command, it is the job's name, or the program of a one-off. Empty below cluster level 6.
+	Task string `protobuf:"bytes,11,opt,name=task,proto3" json:"task,omitempty"`
+	// The line of the example's error that the pattern comes from. Since 0.6.0.
+	Message string `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
+	// The 10 workers with the most failures, in that order, and the number of all workers with any. Since 0.6.0.
+	Workers       []*FailedWorker `protobuf:"bytes,13,rep,name=workers,proto3" json:"workers,omitempty"`
+	WorkerCount   uint32          `protobuf:"varint,14,opt,name=worker_count,json=workerCount,proto3" json:"worker_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2107,6 +2115,151 @@ func (x *FailureGroup) GetSteps() []*FailedStep {
 	return nil
 }
 
+func (x *FailureGroup) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *FailureGroup) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *FailureGroup) GetWorkers() []*FailedWorker {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *FailureGroup) GetWorkerCount() uint32 {
+	if x != nil {
+		return x.WorkerCount
+	}
+	return 0
+}
+
+// A worker, and the number of executions in a FailureGroup whose last failure was on it.
+type FailedWorker struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedWorker) Reset() {
+	*x = FailedWorker{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedWorker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedWorker) ProtoMessage() {}
+
+func (x *FailedWorker) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedWorker.ProtoReflect.Descriptor instead.
+func (*FailedWorker) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *FailedWorker) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FailedWorker) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// The sizes of a ranking of failure groups.
+type FailureTotals struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of groups and of executions that match, including the groups that the response has no room for.
+	Groups uint64 `protobuf:"varint,1,opt,name=groups,proto3" json:"groups,omitempty"`
+	Count  uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The number of failures that the node has not read yet, whether or not they match. The counts are exact if it is 0.
+	// Otherwise they come from a sample, and the node goes on reading; ask again.
+	Uncounted     uint64 `protobuf:"varint,3,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailureTotals) Reset() {
+	*x = FailureTotals{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailureTotals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailureTotals) ProtoMessage() {}
+
+func (x *FailureTotals) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailureTotals.ProtoReflect.Descriptor instead.
+func (*FailureTotals) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *FailureTotals) GetGroups() uint64 {
+	if x != nil {
+		return x.Groups
+	}
+	return 0
+}
+
+func (x *FailureTotals) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *FailureTotals) GetUncounted() uint64 {
+	if x != nil {
+		return x.Uncounted
+	}
+	return 0
+}
+
 // A workflow's step in a FailureGroup.
 type FailedStep struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2122,7 +2275,7 @@ type FailedStep struct {
 
 func (x *FailedStep) Reset() {
 	*x = FailedStep{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2287,7 @@ func (x *FailedStep) String() string {
 func (*FailedStep) ProtoMessage() {}
 
 func (x *FailedStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2300,7 @@ func (x *FailedStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedStep.ProtoReflect.Descriptor instead.
 func (*FailedStep) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FailedStep) GetWorkflowId() uint64 {
@@ -2187,6 +2340,10 @@ type ListFailureGroupsRequest struct {
 	PageSize  uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	// Asks for a single page with the largest groups, each counted over all executions. A node can do that from cluster
+	// level 6 on, if the filter has only a namespace, queue, handler, group and times. It then sets `totals`, and otherwise
+	// ignores this field. Since 0.6.0.
+	Ranked bool `protobuf:"varint,5,opt,name=ranked,proto3" json:"ranked,omitempty"`
 	// Sets the payload_preview of each group's example. Since 0.5.0.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -2195,7 +2352,7 @@ type ListFailureGroupsRequest struct {
 
 func (x *ListFailureGroupsRequest) Reset() {
 	*x = ListFailureGroupsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2364,7 @@ func (x *ListFailureGroupsRequest) String() string {
 func (*ListFailureGroupsRequest) ProtoMessage() {}
 
 func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2377,7 @@ func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListFailureGroupsRequest) GetFilter() *ExecutionFilter {
@@ -2251,6 +2408,13 @@ func (x *ListFailureGroupsRequest) GetRead() *ReadOptions {
 	return nil
 }
 
+func (x *ListFailureGroupsRequest) GetRanked() bool {
+	if x != nil {
+		return x.Ranked
+	}
+	return false
+}
+
 func (x *ListFailureGroupsRequest) GetPayloadPreviews() bool {
 	if x != nil {
 		return x.PayloadPreviews
@@ -2265,13 +2429,15 @@ type ListFailureGroupsResponse struct {
 	NextPageToken string          `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Index         uint64          `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Progress      *SearchProgress `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
+	// Set only in a ranking. Since 0.6.0.
+	Totals        *FailureTotals `protobuf:"bytes,5,opt,name=totals,proto3" json:"totals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListFailureGroupsResponse) Reset() {
 	*x = ListFailureGroupsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2449,7 @@ func (x *ListFailureGroupsResponse) String() string {
 func (*ListFailureGroupsResponse) ProtoMessage() {}
 
 func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2462,7 @@ func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListFailureGroupsResponse) GetGroups() []*FailureGroup {
@@ -2327,6 +2493,13 @@ func (x *ListFailureGroupsResponse) GetProgress() *SearchProgress {
 	return nil
 }
 
+func (x *ListFailureGroupsResponse) GetTotals() *FailureTotals {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
 type ReplayDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1–1,000 executions in DEAD_LETTER.
@@ -2345,7 +2518,7 @@ type ReplayDeadLettersRequest struct {
 
 func (x *ReplayDeadLettersRequest) Reset() {
 	*x = ReplayDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2530,7 @@ func (x *ReplayDeadLettersRequest) String() string {
 func (*ReplayDeadLettersRequest) ProtoMessage() {}
 
 func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2543,7 @@ func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplayDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2412,7 +2585,7 @@ type ReplayDeadLettersResponse struct {
 
 func (x *ReplayDeadLettersResponse) Reset() {
 	*x = ReplayDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2424,7 +2597,7 @@ func (x *ReplayDeadLettersResponse) String() string {
 func (*ReplayDeadLettersResponse) ProtoMessage() {}
 
 func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2437,7 +2610,7 @@ func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplayDeadLettersResponse) GetNewExecutionIds() []uint64 {
@@ -2466,7 +2639,7 @@ type DiscardDeadLettersRequest struct {
 
 func (x *DiscardDeadLettersRequest) Reset() {
 	*x = DiscardDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2651,7 @@ func (x *DiscardDeadLettersRequest) String() string {
 func (*DiscardDeadLettersRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2664,7 @@ func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DiscardDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2517,7 +2690,7 @@ type DiscardDeadLettersResponse struct {
 
 func (x *DiscardDeadLettersResponse) Reset() {
 	*x = DiscardDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2529,7 +2702,7 @@ func (x *DiscardDeadLettersResponse) String() string {
 func (*DiscardDeadLettersResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2542,7 +2715,7 @@ func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DiscardDeadLettersResponse) GetIndex() uint64 {
@@ -2572,7 +2745,7 @@ type ListOccurrencesRequest struct {
 
 func (x *ListOccurrencesRequest) Reset() {
 	*x = ListOccurrencesRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2757,7 @@ func (x *ListOccurrencesRequest) String() string {
 func (*ListOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2770,7 @@ func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListOccurrencesRequest) GetJobId() uint64 {
@@ -2675,7 +2848,7 @@ type Occurrence struct {
 
 func (x *Occurrence) Reset() {
 	*x = Occurrence{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2860,7 @@ func (x *Occurrence) String() string {
 func (*Occurrence) ProtoMessage() {}
 
 func (x *Occurrence) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2873,7 @@ func (x *Occurrence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Occurrence.ProtoReflect.Descriptor instead.
 func (*Occurrence) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Occurrence) GetScheduledFor() *timestamppb.Timestamp {
@@ -2794,7 +2967,7 @@ type ListOccurrencesResponse struct {
 
 func (x *ListOccurrencesResponse) Reset() {
 	*x = ListOccurrencesResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2979,7 @@ func (x *ListOccurrencesResponse) String() string {
 func (*ListOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2992,7 @@ func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListOccurrencesResponse) GetOccurrences() []*Occurrence {
@@ -2864,7 +3037,7 @@ type CancelExecutionRequest struct {
 
 func (x *CancelExecutionRequest) Reset() {
 	*x = CancelExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2876,7 +3049,7 @@ func (x *CancelExecutionRequest) String() string {
 func (*CancelExecutionRequest) ProtoMessage() {}
 
 func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2889,7 +3062,7 @@ func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelExecutionRequest) GetId() uint64 {
@@ -2924,7 +3097,7 @@ type CancelExecutionResponse struct {
 
 func (x *CancelExecutionResponse) Reset() {
 	*x = CancelExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2936,7 +3109,7 @@ func (x *CancelExecutionResponse) String() string {
 func (*CancelExecutionResponse) ProtoMessage() {}
 
 func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2949,7 +3122,7 @@ func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelExecutionResponse) GetExecution() *Execution {
@@ -2978,7 +3151,7 @@ type RetryExecutionRequest struct {
 
 func (x *RetryExecutionRequest) Reset() {
 	*x = RetryExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2990,7 +3163,7 @@ func (x *RetryExecutionRequest) String() string {
 func (*RetryExecutionRequest) ProtoMessage() {}
 
 func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3003,7 +3176,7 @@ func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionRequest.ProtoReflect.Descriptor instead.
 func (*RetryExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryExecutionRequest) GetId() uint64 {
@@ -3031,7 +3204,7 @@ type RetryExecutionResponse struct {
 
 func (x *RetryExecutionResponse) Reset() {
 	*x = RetryExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3216,7 @@ func (x *RetryExecutionResponse) String() string {
 func (*RetryExecutionResponse) ProtoMessage() {}
 
 func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3229,7 @@ func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionResponse.ProtoReflect.Descriptor instead.
 func (*RetryExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetryExecutionResponse) GetExecution() *Execution {
@@ -3087,7 +3260,7 @@ type RetryJobRequest struct {
 
 func (x *RetryJobRequest) Reset() {
 	*x = RetryJobRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3099,7 +3272,7 @@ func (x *RetryJobRequest) String() string {
 func (*RetryJobRequest) ProtoMessage() {}
 
 func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3112,7 +3285,7 @@ func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetryJobRequest) GetJobId() uint64 {
@@ -3147,7 +3320,7 @@ type RetryJobResponse struct {
 
 func (x *RetryJobResponse) Reset() {
 	*x = RetryJobResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3159,7 +3332,7 @@ func (x *RetryJobResponse) String() string {
 func (*RetryJobResponse) ProtoMessage() {}
 
 func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3172,7 +3345,7 @@ func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobResponse.ProtoReflect.Descriptor instead.
 func (*RetryJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetryJobResponse) GetExecutionIds() []uint64 {
@@ -3199,7 +3372,7 @@ type GetResultRequest struct {
 
 func (x *GetResultRequest) Reset() {
 	*x = GetResultRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3384,7 @@ func (x *GetResultRequest) String() string {
 func (*GetResultRequest) ProtoMessage() {}
 
 func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3397,7 @@ func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultRequest.ProtoReflect.Descriptor instead.
 func (*GetResultRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetResultRequest) GetExecutionId() uint64 {
@@ -3254,7 +3427,7 @@ type GetResultResponse struct {
 
 func (x *GetResultResponse) Reset() {
 	*x = GetResultResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3266,7 +3439,7 @@ func (x *GetResultResponse) String() string {
 func (*GetResultResponse) ProtoMessage() {}
 
 func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3279,7 +3452,7 @@ func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultResponse.ProtoReflect.Descriptor instead.
 func (*GetResultResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetResultResponse) GetResult() []byte {
@@ -3321,7 +3494,7 @@ type GetOutputRequest struct {
 
 func (x *GetOutputRequest) Reset() {
 	*x = GetOutputRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3506,7 @@ func (x *GetOutputRequest) String() string {
 func (*GetOutputRequest) ProtoMessage() {}
 
 func (x *GetOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3519,7 @@ func (x *GetOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOutputRequest.ProtoReflect.Descriptor instead.
 func (*GetOutputRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetOutputRequest) GetExecutionId() uint64 {
@@ -3420,7 +3593,7 @@ type GetOutputResponse struct {
 
 func (x *GetOutputResponse) Reset() {
 	*x = GetOutputResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3432,7 +3605,7 @@ func (x *GetOutputResponse) String() string {
 func (*GetOutputResponse) ProtoMessage() {}
 
 func (x *GetOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3445,7 +3618,7 @@ func (x *GetOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOutputResponse.ProtoReflect.Descriptor instead.
 func (*GetOutputResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetOutputResponse) GetText() string {
@@ -3541,7 +3714,7 @@ type WaitForResultsRequest struct {
 
 func (x *WaitForResultsRequest) Reset() {
 	*x = WaitForResultsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3726,7 @@ func (x *WaitForResultsRequest) String() string {
 func (*WaitForResultsRequest) ProtoMessage() {}
 
 func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3739,7 @@ func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsRequest.ProtoReflect.Descriptor instead.
 func (*WaitForResultsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WaitForResultsRequest) GetJobIds() []uint64 {
@@ -3609,7 +3782,7 @@ type WaitForResultsResponse struct {
 
 func (x *WaitForResultsResponse) Reset() {
 	*x = WaitForResultsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3794,7 @@ func (x *WaitForResultsResponse) String() string {
 func (*WaitForResultsResponse) ProtoMessage() {}
 
 func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[38]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3807,7 @@ func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsResponse.ProtoReflect.Descriptor instead.
 func (*WaitForResultsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WaitForResultsResponse) GetOutcomes() []*AwaitedResult {
@@ -3672,7 +3845,7 @@ type AwaitedResult struct {
 
 func (x *AwaitedResult) Reset() {
 	*x = AwaitedResult{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3857,7 @@ func (x *AwaitedResult) String() string {
 func (*AwaitedResult) ProtoMessage() {}
 
 func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[39]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3870,7 @@ func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitedResult.ProtoReflect.Descriptor instead.
 func (*AwaitedResult) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AwaitedResult) GetJobId() uint64 {
@@ -3925,7 +4098,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\fdead_letters\x18\x01 \x03(\v2\x18.raftsched.v1.DeadLetterR\vdeadLetters\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\x85\x03\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\x8c\x04\n" +
 	"\fFailureGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
@@ -3939,26 +4112,39 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\aexample\x18\b \x01(\v2\x17.raftsched.v1.ExecutionR\aexample\x12\x1a\n" +
 	"\bhandlers\x18\t \x03(\tR\bhandlers\x12.\n" +
 	"\x05steps\x18\n" +
-	" \x03(\v2\x18.raftsched.v1.FailedStepR\x05steps\"\xa7\x01\n" +
+	" \x03(\v2\x18.raftsched.v1.FailedStepR\x05steps\x12\x12\n" +
+	"\x04task\x18\v \x01(\tR\x04task\x12\x18\n" +
+	"\amessage\x18\f \x01(\tR\amessage\x124\n" +
+	"\aworkers\x18\r \x03(\v2\x1a.raftsched.v1.FailedWorkerR\aworkers\x12!\n" +
+	"\fworker_count\x18\x0e \x01(\rR\vworkerCount\"8\n" +
+	"\fFailedWorker\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"[\n" +
+	"\rFailureTotals\x12\x16\n" +
+	"\x06groups\x18\x01 \x01(\x04R\x06groups\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1c\n" +
+	"\tuncounted\x18\x03 \x01(\x04R\tuncounted\"\xa7\x01\n" +
 	"\n" +
 	"FailedStep\x12\x1f\n" +
 	"\vworkflow_id\x18\x01 \x01(\x04R\n" +
 	"workflowId\x12#\n" +
 	"\rworkflow_name\x18\x02 \x01(\tR\fworkflowName\x12\x12\n" +
 	"\x04step\x18\x03 \x01(\tR\x04step\x12?\n" +
-	"\rscheduled_for\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\"\xe7\x01\n" +
+	"\rscheduled_for\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\"\xff\x01\n" +
 	"\x18ListFailureGroupsRequest\x125\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12)\n" +
-	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xc7\x01\n" +
+	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x16\n" +
+	"\x06ranked\x18\x05 \x01(\bR\x06ranked\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xfc\x01\n" +
 	"\x19ListFailureGroupsResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.raftsched.v1.FailureGroupR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\xaf\x01\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\x123\n" +
+	"\x06totals\x18\x05 \x01(\v2\x1b.raftsched.v1.FailureTotalsR\x06totals\"\xaf\x01\n" +
 	"\x18ReplayDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +
@@ -4144,7 +4330,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -4168,146 +4354,150 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(*ListDeadLettersRequest)(nil),         // 19: raftsched.v1.ListDeadLettersRequest
 	(*ListDeadLettersResponse)(nil),        // 20: raftsched.v1.ListDeadLettersResponse
 	(*FailureGroup)(nil),                   // 21: raftsched.v1.FailureGroup
-	(*FailedStep)(nil),                     // 22: raftsched.v1.FailedStep
-	(*ListFailureGroupsRequest)(nil),       // 23: raftsched.v1.ListFailureGroupsRequest
-	(*ListFailureGroupsResponse)(nil),      // 24: raftsched.v1.ListFailureGroupsResponse
-	(*ReplayDeadLettersRequest)(nil),       // 25: raftsched.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),      // 26: raftsched.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),      // 27: raftsched.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil),     // 28: raftsched.v1.DiscardDeadLettersResponse
-	(*ListOccurrencesRequest)(nil),         // 29: raftsched.v1.ListOccurrencesRequest
-	(*Occurrence)(nil),                     // 30: raftsched.v1.Occurrence
-	(*ListOccurrencesResponse)(nil),        // 31: raftsched.v1.ListOccurrencesResponse
-	(*CancelExecutionRequest)(nil),         // 32: raftsched.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),        // 33: raftsched.v1.CancelExecutionResponse
-	(*RetryExecutionRequest)(nil),          // 34: raftsched.v1.RetryExecutionRequest
-	(*RetryExecutionResponse)(nil),         // 35: raftsched.v1.RetryExecutionResponse
-	(*RetryJobRequest)(nil),                // 36: raftsched.v1.RetryJobRequest
-	(*RetryJobResponse)(nil),               // 37: raftsched.v1.RetryJobResponse
-	(*GetResultRequest)(nil),               // 38: raftsched.v1.GetResultRequest
-	(*GetResultResponse)(nil),              // 39: raftsched.v1.GetResultResponse
-	(*GetOutputRequest)(nil),               // 40: raftsched.v1.GetOutputRequest
-	(*GetOutputResponse)(nil),              // 41: raftsched.v1.GetOutputResponse
-	(*WaitForResultsRequest)(nil),          // 42: raftsched.v1.WaitForResultsRequest
-	(*WaitForResultsResponse)(nil),         // 43: raftsched.v1.WaitForResultsResponse
-	(*AwaitedResult)(nil),                  // 44: raftsched.v1.AwaitedResult
-	nil,                                    // 45: raftsched.v1.ExecutionFilter.LabelsEntry
-	nil,                                    // 46: raftsched.v1.ExecutionFilter.ArgumentsEntry
-	(*timestamppb.Timestamp)(nil),          // 47: google.protobuf.Timestamp
-	(*Parent)(nil),                         // 48: raftsched.v1.Parent
-	(*ChildCounts)(nil),                    // 49: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 50: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 51: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 52: raftsched.v1.JobName
-	(*durationpb.Duration)(nil),            // 53: google.protobuf.Duration
+	(*FailedWorker)(nil),                   // 22: raftsched.v1.FailedWorker
+	(*FailureTotals)(nil),                  // 23: raftsched.v1.FailureTotals
+	(*FailedStep)(nil),                     // 24: raftsched.v1.FailedStep
+	(*ListFailureGroupsRequest)(nil),       // 25: raftsched.v1.ListFailureGroupsRequest
+	(*ListFailureGroupsResponse)(nil),      // 26: raftsched.v1.ListFailureGroupsResponse
+	(*ReplayDeadLettersRequest)(nil),       // 27: raftsched.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),      // 28: raftsched.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),      // 29: raftsched.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil),     // 30: raftsched.v1.DiscardDeadLettersResponse
+	(*ListOccurrencesRequest)(nil),         // 31: raftsched.v1.ListOccurrencesRequest
+	(*Occurrence)(nil),                     // 32: raftsched.v1.Occurrence
+	(*ListOccurrencesResponse)(nil),        // 33: raftsched.v1.ListOccurrencesResponse
+	(*CancelExecutionRequest)(nil),         // 34: raftsched.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),        // 35: raftsched.v1.CancelExecutionResponse
+	(*RetryExecutionRequest)(nil),          // 36: raftsched.v1.RetryExecutionRequest
+	(*RetryExecutionResponse)(nil),         // 37: raftsched.v1.RetryExecutionResponse
+	(*RetryJobRequest)(nil),                // 38: raftsched.v1.RetryJobRequest
+	(*RetryJobResponse)(nil),               // 39: raftsched.v1.RetryJobResponse
+	(*GetResultRequest)(nil),               // 40: raftsched.v1.GetResultRequest
+	(*GetResultResponse)(nil),              // 41: raftsched.v1.GetResultResponse
+	(*GetOutputRequest)(nil),               // 42: raftsched.v1.GetOutputRequest
+	(*GetOutputResponse)(nil),              // 43: raftsched.v1.GetOutputResponse
+	(*WaitForResultsRequest)(nil),          // 44: raftsched.v1.WaitForResultsRequest
+	(*WaitForResultsResponse)(nil),         // 45: raftsched.v1.WaitForResultsResponse
+	(*AwaitedResult)(nil),                  // 46: raftsched.v1.AwaitedResult
+	nil,                                    // 47: raftsched.v1.ExecutionFilter.LabelsEntry
+	nil,                                    // 48: raftsched.v1.ExecutionFilter.ArgumentsEntry
+	(*timestamppb.Timestamp)(nil),          // 49: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 50: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 51: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 52: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 53: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 54: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 55: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	47, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	49, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	47, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	47, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	47, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	47, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	47, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	49, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	49, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	49, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	49, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	49, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
 	10, // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	47, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	49, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
 	8,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	48, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
-	49, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	50, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	51, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
 	7,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
 	6,  // 14: raftsched.v1.Execution.journal:type_name -> raftsched.v1.JournalSummary
-	47, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	49, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
 	0,  // 16: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	45, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	47, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	47, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	46, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
-	47, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	47, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	47, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	47, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	49, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	49, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	48, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
+	49, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	49, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	49, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	2,  // 24: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	50, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	52, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
 	5,  // 26: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	50, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	52, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
 	9,  // 28: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	5,  // 29: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	51, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	47, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	53, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	49, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
 	3,  // 32: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	47, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	50, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	52, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	49, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	52, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	54, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
 	15, // 36: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
 	5,  // 37: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	47, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	50, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	49, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	52, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
 	9,  // 40: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	18, // 41: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	51, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	47, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	47, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	53, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	49, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	49, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
 	5,  // 45: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	22, // 46: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	47, // 47: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	9,  // 48: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	50, // 49: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	21, // 50: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	51, // 51: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	47, // 52: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	47, // 53: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	50, // 54: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	52, // 55: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	47, // 56: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	47, // 57: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	5,  // 58: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
-	3,  // 59: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	30, // 60: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	51, // 61: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	5,  // 62: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	5,  // 63: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	52, // 64: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	50, // 65: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 66: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	53, // 67: raftsched.v1.GetOutputRequest.wait:type_name -> google.protobuf.Duration
-	50, // 68: raftsched.v1.GetOutputRequest.read:type_name -> raftsched.v1.ReadOptions
-	53, // 69: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	52, // 70: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
-	44, // 71: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 72: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	11, // 73: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	13, // 74: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	16, // 75: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	29, // 76: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	32, // 77: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	34, // 78: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	36, // 79: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	38, // 80: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	40, // 81: raftsched.v1.ExecutionService.GetOutput:input_type -> raftsched.v1.GetOutputRequest
-	42, // 82: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	19, // 83: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	23, // 84: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	25, // 85: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	27, // 86: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	12, // 87: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	14, // 88: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	17, // 89: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	31, // 90: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	33, // 91: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	35, // 92: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	37, // 93: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	39, // 94: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	41, // 95: raftsched.v1.ExecutionService.GetOutput:output_type -> raftsched.v1.GetOutputResponse
-	43, // 96: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	20, // 97: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	24, // 98: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	26, // 99: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	28, // 100: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	87, // [87:101] is the sub-list for method output_type
-	73, // [73:87] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	24, // 46: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	22, // 47: raftsched.v1.FailureGroup.workers:type_name -> raftsched.v1.FailedWorker
+	49, // 48: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	9,  // 49: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	52, // 50: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 51: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	53, // 52: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	23, // 53: raftsched.v1.ListFailureGroupsResponse.totals:type_name -> raftsched.v1.FailureTotals
+	49, // 54: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	49, // 55: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	52, // 56: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	54, // 57: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	49, // 58: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	49, // 59: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 60: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	3,  // 61: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
+	32, // 62: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	53, // 63: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 64: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 65: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	54, // 66: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	52, // 67: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 68: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	55, // 69: raftsched.v1.GetOutputRequest.wait:type_name -> google.protobuf.Duration
+	52, // 70: raftsched.v1.GetOutputRequest.read:type_name -> raftsched.v1.ReadOptions
+	55, // 71: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	54, // 72: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	46, // 73: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 74: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	11, // 75: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	13, // 76: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	16, // 77: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	31, // 78: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	34, // 79: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	36, // 80: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	38, // 81: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	40, // 82: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	42, // 83: raftsched.v1.ExecutionService.GetOutput:input_type -> raftsched.v1.GetOutputRequest
+	44, // 84: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	19, // 85: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	25, // 86: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	27, // 87: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	29, // 88: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	12, // 89: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	14, // 90: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	17, // 91: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	33, // 92: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	35, // 93: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	37, // 94: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	39, // 95: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	41, // 96: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	43, // 97: raftsched.v1.ExecutionService.GetOutput:output_type -> raftsched.v1.GetOutputResponse
+	45, // 98: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	20, // 99: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	26, // 100: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	28, // 101: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	30, // 102: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	89, // [89:103] is the sub-list for method output_type
+	75, // [75:89] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -4317,23 +4507,23 @@ func file_raftsched_v1_execution_proto_init() {
 	}
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_execution_proto_msgTypes[7].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[20].OneofWrappers = []any{}
 	file_raftsched_v1_execution_proto_msgTypes[22].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[25].OneofWrappers = []any{
+	file_raftsched_v1_execution_proto_msgTypes[24].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[27].OneofWrappers = []any{
 		(*Occurrence_Execution)(nil),
 		(*Occurrence_Skipped)(nil),
 		(*Occurrence_Queued)(nil),
 	}
-	file_raftsched_v1_execution_proto_msgTypes[27].OneofWrappers = []any{}
 	file_raftsched_v1_execution_proto_msgTypes[29].OneofWrappers = []any{}
 	file_raftsched_v1_execution_proto_msgTypes[31].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   42,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -74,8 +74,8 @@ type ExecutionServiceClient interface {
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
-	// Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-	// executions, so add up the groups with equal ids over all pages.
+	// Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+	// executions, so add up the groups with equal ids over all pages, or ask for a ranking.
 	ListFailureGroups(ctx context.Context, in *ListFailureGroupsRequest, opts ...grpc.CallOption) (*ListFailureGroupsResponse, error)
 	// Starts a new execution for each dead letter. Repeating it returns the same executions.
 	ReplayDeadLetters(ctx context.Context, in *ReplayDeadLettersRequest, opts ...grpc.CallOption) (*ReplayDeadLettersResponse, error)
@@ -271,8 +271,8 @@ type ExecutionServiceServer interface {
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
-	// Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-	// executions, so add up the groups with equal ids over all pages.
+	// Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+	// executions, so add up the groups with equal ids over all pages, or ask for a ranking.
 	ListFailureGroups(context.Context, *ListFailureGroupsRequest) (*ListFailureGroupsResponse, error)
 	// Starts a new execution for each dead letter. Repeating it returns the same executions.
 	ReplayDeadLetters(context.Context, *ReplayDeadLettersRequest) (*ReplayDeadLettersResponse, error)

@@ -144,7 +144,7 @@ from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
-from raftsched.client.searches import FailedStep, FailureGroup, Failures, JobOrder
+from raftsched.client.searches import FailedStep, FailedWorker, FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (
@@ -294,6 +294,7 @@ __all__ = [
     "Explanation",
     "FailedChildren",
     "FailedStep",
+    "FailedWorker",
     "FailureGroup",
     "Failures",
     "FeedPositionLost",

@@ -24,8 +24,16 @@ class FailedStep:
 
 
 @frozen(kw_only=True)
+class FailedWorker:
+    """A worker, and the number of executions in a FailureGroup whose last failure was on it."""
+
+    name: str
+    count: int
+
+
+@frozen(kw_only=True)
 class FailureGroup:
-    """Failures of one error class whose messages differ only in numbers, ids and the like."""
+    """Failures of one task and error class whose messages differ only in values, such as paths and numbers."""
 
     # Pass this value as the filter `failure_group` to select the group's executions.
     id: str
@@ -42,6 +50,13 @@ class FailureGroup:
     # Up to 10 of the affected handlers.
     handlers: tuple[str, ...]
     steps: tuple[FailedStep, ...] = ()
+    # The handler. For a shell command, the job's name, or the program of a one-off. Empty below cluster level 6.
+    task: str = ""
+    # The line of the example's error that the pattern comes from.
+    message: str = ""
+    # Up to 10 workers, the one with the most failures first, and the number of all workers with any.
+    workers: tuple[FailedWorker, ...] = ()
+    worker_count: int = 0
 
 
 @frozen(kw_only=True)
@@ -50,6 +65,8 @@ class Failures:
 
     groups: tuple[FailureGroup, ...]
     complete: bool
+    # The number of groups, including those beyond the `limit`.
+    group_count: int = field(default=0, compare=False)
 
 
 def group_value(group: execution_pb2.FailureGroup) -> FailureGroup:

@@ -1,6 +1,6 @@
-"""Groups similar errors: those of one class whose summary lines differ only in numbers, ids and addresses.
+"""Groups failures by task and cause. A cause is an error's class and its pattern (error_patterns.py).
 
-A number that follows a word such as "status" or "errno" does count as a difference.
+Up to level 5, a group spans all tasks, and its pattern omits only numbers, ids and e-mail addresses.
 
 A running bulk action may have a group's id in its filter, which any node may have to evaluate once it is the leader.
 All nodes must therefore compute the same ids, and a change to these rules needs a new level (see `levels.py`).
@@ -10,6 +10,8 @@ import re
 from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
+
+from raftsched.model.error_patterns import cause_line, without_values
 
 GROUP_ID_LENGTH = 12
 LINE_MAX_LENGTH = 200
@@ -35,6 +37,19 @@ class FailureGroup(NamedTuple):
     id: str
     error_class: str
     pattern: str
+    task: str = ""
+
+
+class Task(NamedTuple):
+    """What has failed: a handler or, since all commands share one handler, a command.
+
+    `source` says what the name of a command's task comes from. `command` is set only for a one-off command.
+    """
+
+    namespace: str
+    name: str
+    source: str = ""
+    command: str = ""
 
 
 def main_line(error: str) -> str:
@@ -47,7 +62,17 @@ def main_line(error: str) -> str:
     return first + " " + rest.rpartition("\n")[2].lstrip(_BLANKS) if rest and first.endswith(":") else first
 
 
-def group_of(error_class: str, error: str) -> FailureGroup:
+def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
+    pattern = without_values(cause_line(error).removeprefix(f"{error_class}: "))[:LINE_MAX_LENGTH]
+    # An exit status alone says too little to join commands that share only their program.
+    arguments = without_values(task.command.replace("'", "").replace('"', "")) if pattern.endswith("no output") else ""
+    parts = task.namespace, task.source, task.name, arguments, error_class, pattern
+    digest = blake2b("\0".join(parts).encode(), digest_size=GROUP_ID_LENGTH // 2)
+    return FailureGroup(digest.hexdigest(), error_class, pattern, task.name[:LINE_MAX_LENGTH])
+
+
+def earlier_group_of(error_class: str, error: str) -> FailureGroup:
+    """Returns the group by the rules of levels 1 to 5."""
     return _group(error_class, main_line(error).removeprefix(f"{error_class}: ")[:_READ_LENGTH])
 
 

@@ -9,6 +9,8 @@ from enum import Enum, auto
 HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
 # The handler of shell workers, which runs the command in its payload.
 SHELL_HANDLER = "shell.run"
+# The label that names the declaration from which `apply` has made one job for each host.
+DECLARED_AS_LABEL = "declared-as"
 DIGEST_BYTES = 16
 
 

@@ -342,7 +342,7 @@ class DiskForecast(_message.Message):
     def __init__(self, node: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., growth_bytes_per_day: _Optional[int] = ..., observed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., full_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., fitting_max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_request_ids: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_audit_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
-    __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error", "worker")
+    __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error", "worker", "failure_group")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SEVERE_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
@@ -361,6 +361,7 @@ class HealthProblem(_message.Message):
     CHANNEL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_GROUP_FIELD_NUMBER: _ClassVar[int]
     kind: HealthProblemKind
     severe: bool
     summary: str
@@ -379,7 +380,8 @@ class HealthProblem(_message.Message):
     channel: str
     error: str
     worker: str
-    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: bool = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ...) -> None: ...
+    failure_group: str
+    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: bool = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ..., failure_group: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")

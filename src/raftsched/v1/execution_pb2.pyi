@@ -419,7 +419,7 @@ class ListDeadLettersResponse(_message.Message):
     def __init__(self, dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class FailureGroup(_message.Message):
-    __slots__ = ("id", "error_class", "pattern", "count", "dead_letters", "first_time", "last_time", "example", "handlers", "steps")
+    __slots__ = ("id", "error_class", "pattern", "count", "dead_letters", "first_time", "last_time", "example", "handlers", "steps", "task", "message", "workers", "worker_count")
     ID_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
@@ -430,6 +430,10 @@ class FailureGroup(_message.Message):
     EXAMPLE_FIELD_NUMBER: _ClassVar[int]
     HANDLERS_FIELD_NUMBER: _ClassVar[int]
     STEPS_FIELD_NUMBER: _ClassVar[int]
+    TASK_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
+    WORKER_COUNT_FIELD_NUMBER: _ClassVar[int]
     id: str
     error_class: str
     pattern: str
@@ -440,7 +444,29 @@ class FailureGroup(_message.Message):
     example: Execution
     handlers: _containers.RepeatedScalarFieldContainer[str]
     steps: _containers.RepeatedCompositeFieldContainer[FailedStep]
-    def __init__(self, id: _Optional[str] = ..., error_class: _Optional[str] = ..., pattern: _Optional[str] = ..., count: _Optional[int] = ..., dead_letters: _Optional[int] = ..., first_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., example: _Optional[_Union[Execution, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[FailedStep, _Mapping]]] = ...) -> None: ...
+    task: str
+    message: str
+    workers: _containers.RepeatedCompositeFieldContainer[FailedWorker]
+    worker_count: int
+    def __init__(self, id: _Optional[str] = ..., error_class: _Optional[str] = ..., pattern: _Optional[str] = ..., count: _Optional[int] = ..., dead_letters: _Optional[int] = ..., first_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., example: _Optional[_Union[Execution, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[FailedStep, _Mapping]]] = ..., task: _Optional[str] = ..., message: _Optional[str] = ..., workers: _Optional[_Iterable[_Union[FailedWorker, _Mapping]]] = ..., worker_count: _Optional[int] = ...) -> None: ...
+
+class FailedWorker(_message.Message):
+    __slots__ = ("name", "count")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    count: int
+    def __init__(self, name: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
+
+class FailureTotals(_message.Message):
+    __slots__ = ("groups", "count", "uncounted")
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
+    groups: int
+    count: int
+    uncounted: int
+    def __init__(self, groups: _Optional[int] = ..., count: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class FailedStep(_message.Message):
     __slots__ = ("workflow_id", "workflow_name", "step", "scheduled_for")
@@ -455,30 +481,34 @@ class FailedStep(_message.Message):
     def __init__(self, workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListFailureGroupsRequest(_message.Message):
-    __slots__ = ("filter", "page_size", "page_token", "read", "payload_previews")
+    __slots__ = ("filter", "page_size", "page_token", "read", "ranked", "payload_previews")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    RANKED_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_PREVIEWS_FIELD_NUMBER: _ClassVar[int]
     filter: ExecutionFilter
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
+    ranked: bool
     payload_previews: bool
-    def __init__(self, filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., payload_previews: bool = ...) -> None: ...
+    def __init__(self, filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., ranked: bool = ..., payload_previews: bool = ...) -> None: ...
 
 class ListFailureGroupsResponse(_message.Message):
-    __slots__ = ("groups", "next_page_token", "index", "progress")
+    __slots__ = ("groups", "next_page_token", "index", "progress", "totals")
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    TOTALS_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedCompositeFieldContainer[FailureGroup]
     next_page_token: str
     index: int
     progress: _job_pb2.SearchProgress
-    def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
+    totals: FailureTotals
+    def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ..., totals: _Optional[_Union[FailureTotals, _Mapping]] = ...) -> None: ...
 
 class ReplayDeadLettersRequest(_message.Message):
     __slots__ = ("execution_ids", "request_id", "keep_progress", "afresh")

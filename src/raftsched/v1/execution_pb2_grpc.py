@@ -200,8 +200,8 @@ class ExecutionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListFailureGroups(self, request, context):
-        """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-        executions, so add up the groups with equal ids over all pages.
+        """Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+        executions, so add up the groups with equal ids over all pages, or ask for a ranking.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -74,8 +74,8 @@ class ExecutionServiceStub:
     With a filter, a page may be short; see SearchProgress.
     """
     ListFailureGroups: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListFailureGroupsRequest, _execution_pb2.ListFailureGroupsResponse]
-    """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-    executions, so add up the groups with equal ids over all pages.
+    """Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+    executions, so add up the groups with equal ids over all pages, or ask for a ranking.
     """
     ReplayDeadLetters: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ReplayDeadLettersRequest, _execution_pb2.ReplayDeadLettersResponse]
     """Starts a new execution for each dead letter. Repeating it returns the same executions."""
@@ -130,8 +130,8 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     With a filter, a page may be short; see SearchProgress.
     """
     ListFailureGroups: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListFailureGroupsRequest, _execution_pb2.ListFailureGroupsResponse]  # type: ignore[assignment]
-    """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-    executions, so add up the groups with equal ids over all pages.
+    """Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+    executions, so add up the groups with equal ids over all pages, or ask for a ranking.
     """
     ReplayDeadLetters: _aio.UnaryUnaryMultiCallable[_execution_pb2.ReplayDeadLettersRequest, _execution_pb2.ReplayDeadLettersResponse]  # type: ignore[assignment]
     """Starts a new execution for each dead letter. Repeating it returns the same executions."""
@@ -255,8 +255,8 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.ListFailureGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.ListFailureGroupsResponse, _abc.Awaitable[_execution_pb2.ListFailureGroupsResponse]]:
-        """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
-        executions, so add up the groups with equal ids over all pages.
+        """Counts failed executions by task and cause, starting with the newest. Each page covers a different range of
+        executions, so add up the groups with equal ids over all pages, or ask for a ranking.
         """
 
     @_abc_1.abstractmethod

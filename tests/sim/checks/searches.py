@@ -9,11 +9,11 @@ from google.protobuf.message import Message
 
 from raftsched.api.jobs.messages import timestamp
 from raftsched.state.queries.executions import execution_record, own_payload
+from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.store.jobs.step_names import step_name
@@ -64,7 +64,7 @@ def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, byt
         return get_profile(view, stored[one][1][rows.EXECUTION_PROFILE])
 
     def group(one: int) -> str:
-        failure = failure_of(view, one, stored[one][1])
+        failure = failure_group_of(view, one, stored[one][1])
         return failure.id if failure else ""
 
     model = rng.choice(

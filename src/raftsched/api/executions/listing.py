@@ -1,4 +1,4 @@
-"""Implements the searches over executions: ListExecutions, ListDeadLetters and ListFailureGroups.
+"""Implements the searches over executions: ListExecutions and ListDeadLetters.
 
 ExecutionService creates one listing object per request. The constructor validates the request, and raises InvalidField.
 `fetch_page` then runs the search, and raises UnknownName or JobNotFound if the filter names something that does not
@@ -8,28 +8,20 @@ exist.
 import copy
 from collections.abc import Callable
 
-from raftsched.api.jobs.messages import dead_letter_message, execution_message, timestamp
+from raftsched.api.jobs.messages import dead_letter_message
 from raftsched.api.search.filters import check_execution_filter, resolved_execution_filter
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, execution_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_namespace
 from raftsched.model.errors import InvalidField, JobNotFound
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
-from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile, interned_id
+from raftsched.state.queries.jobs import DEFAULT_NAME, interned_id
 from raftsched.state.queries.search import contents, executions
-from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
-from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.failures import failure_of
 from raftsched.store.jobs import job_table
-from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2, job_pb2
-
-MAX_GROUP_HANDLERS = 10
-MAX_GROUP_STEPS = 10
 
 
 class ExecutionListing:
@@ -121,78 +113,6 @@ class DeadLetterListing:
             next_page_token=self._paging.token(following),
             progress=progress(start_ms, following[0], end_ms) if following else None,
             index=index,
-        )
-
-
-class FailureListing:
-    """One page of ListFailureGroups, which counts failed executions by failure group.
-
-    A failure group has the failures of one error class whose messages differ only in numbers, ids and the like.
-    """
-
-    def __init__(self, request: execution_pb2.ListFailureGroupsRequest) -> None:
-        check_execution_filter(request.filter)
-        self._filter, self._has_previews = request.filter, request.payload_previews
-        self._paging = Paging(request, Listing.FAILURE_GROUPS, canonical_bytes(request.filter))
-        # Each failure group with the times of its failures, by group id.
-        self._groups: dict[str, tuple[execution_pb2.FailureGroup, list[int]]] = {}
-
-    async def fetch_page(self, store: Store) -> execution_pb2.ListFailureGroupsResponse:
-        with store.read() as view:
-            wanted, state = resolved_execution_filter(view, self._filter), view.state()
-        if not wanted.states:
-            wanted.states.extend((execution_pb2.EXECUTION_STATE_FAILED, execution_pb2.EXECUTION_STATE_DEAD_LETTER))
-            wanted.unresolved = True
-        page = SearchPage[execution_pb2.FailureGroup, int](
-            lambda view, position: executions.newest_first(view, wanted, position, only_failed=True),
-            self._count,
-            limit=self._paging.limit,
-            match_cost=FAILURE_COST + LOOKUP_COST,
-        )
-        start = self._paging.position or state.executions
-        following = await page.fill(store, start, on_thread=contents.reads_payloads(wanted)) or None
-        for group, times_ms in self._groups.values():
-            group.count = len(times_ms)
-            group.first_time.CopyFrom(timestamp(min(times_ms)))
-            group.last_time.CopyFrom(timestamp(max(times_ms)))
-        page.items.sort(key=lambda group: -group.count)
-        return execution_pb2.ListFailureGroupsResponse(
-            groups=page.items,
-            next_page_token=self._paging.token(following),
-            progress=_progress(store, state.executions, following),
-            index=state.applied_index,
-        )
-
-    def _count(self, view: View, execution: int, execution_row: bytes) -> execution_pb2.FailureGroup | None:
-        """Adds a failed execution to its failure group. Returns the group if it is new, and None otherwise."""
-        failure = failure_of(view, execution, execution_row)
-        if failure is None:
-            return None
-        if is_new := failure.id not in self._groups:
-            example = execution_message(execution_record(view, execution, execution_row, {}))
-            if self._has_previews:
-                example.payload_preview = contents.execution_preview(view, execution, execution_row)
-            self._groups[failure.id] = execution_pb2.FailureGroup(**failure._asdict(), example=example), []
-        group, times_ms = self._groups[failure.id]
-        times_ms.append(execution_index.change_ms(execution_row))
-        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER:
-            group.dead_letters += not execution_index.is_resolved(execution_row)
-        handler = get_profile(view, execution_row[rows.EXECUTION_PROFILE]).handler
-        if len(group.handlers) < MAX_GROUP_HANDLERS and handler not in group.handlers:
-            group.handlers.append(handler)
-        if len(group.steps) < MAX_GROUP_STEPS:
-            _add_step(view, group, execution_row)
-        return group if is_new else None
-
-
-def _add_step(view: View, group: execution_pb2.FailureGroup, execution_row: bytes) -> None:
-    found = step_name(view, rows.number_at(execution_row, rows.EXECUTION_JOB))
-    if found is not None and not any(
-        (one.workflow_id, one.step) == (found.workflow, found.step) for one in group.steps
-    ):
-        tick = timestamp(rows.ExecutionRow.unpack(execution_row).scheduled_for_ms)
-        group.steps.add(
-            workflow_id=found.workflow, workflow_name=found.workflow_name, step=found.step, scheduled_for=tick
         )
 
 

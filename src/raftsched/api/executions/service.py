@@ -1,7 +1,7 @@
 """ExecutionService: reads, cancels and retries executions, and replays or discards dead letters.
 
 It also lists a job's occurrences, which are its scheduled times, each with an execution or with the reason why it was
-skipped. The searches are in `listing.py`.
+skipped. The searches are in `listing.py` and `failure_listing.py`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -10,7 +10,9 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
+from raftsched.api.executions.failure_listing import FailureListing
+from raftsched.api.executions.failure_ranking import FailureRanker
+from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing
 from raftsched.api.executions.result_waits import ResultWaits
 from raftsched.api.jobs.messages import (
     attempt_message,
@@ -64,6 +66,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self._cancelling = ShieldedTasks()
         self._waits = ResultWaits(gate)
         self._output = OutputReader(gate, hub or WorkerHub())
+        self._ranker = FailureRanker(gate.core)
 
     async def GetExecution(
         self, request: execution_pb2.GetExecutionRequest, context: RpcContext
@@ -184,7 +187,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListFailureGroupsResponse:
         listing = FailureListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.fetch_page(self._core.store)
+        return await listing.fetch_page(self._core.store, self._ranker)
 
     async def CancelExecution(
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext

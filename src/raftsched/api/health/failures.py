@@ -1,19 +1,22 @@
 """Finds the health problems about failing work: jobs whose latest runs failed, and dead letters.
 
-Failing jobs with the same namespace, handler and step name are merged into one problem if there are many. `verdict.py`
+Failing jobs with the same namespace, task and step name are merged into one problem if there are many. `verdict.py`
 puts these problems into the health report.
 """
 
 from collections.abc import Sequence
 
 from raftsched.api.health.problems import first_few, problem
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.phrases import counted
 from raftsched.state.queries.failing import Failing, FailingJob, streak_of
+from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.failures import error_of
 from raftsched.store.executions.index import change_ms
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1.cluster_pb2 import HealthProblem
@@ -31,7 +34,8 @@ def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
-        alike.setdefault((profile.namespace, profile.handler, _names(view, job).step, job.is_recurring), []).append(job)
+        task = _command_task(view, job, profile.handler) or profile.handler
+        alike.setdefault((profile.namespace, task, _names(view, job).step, job.is_recurring), []).append(job)
     causes = [
         cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MAX_NAMED else [[job] for job in jobs])
     ]
@@ -49,6 +53,14 @@ def dead_letter_problems(view: View) -> list[HealthProblem]:
     return [problem("DEAD_LETTERS", summary, "Fix the cause, then replay or discard.", "failures --namespace '*'")]
 
 
+def add_failure_groups(view: View, problems: Sequence[HealthProblem]) -> None:
+    """Sets the group of each problem that is about a failed execution."""
+    for one in problems:
+        execution_row = one.execution_id and ExecutionReader(view).get(keys.pack_id(one.execution_id))
+        if execution_row and (group := failure_group_of(view, one.execution_id, execution_row)):
+            one.failure_group = group.id
+
+
 def _rank(job: FailingJob) -> tuple[bool, bool, int, int]:
     execution, execution_row = job.latest
     return job.is_recurring, bool(job.workflow), change_ms(execution_row), execution
@@ -63,7 +75,8 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
     is_dead = any(job.has_dead_letter for job in jobs)
     if len(jobs) > 1:
         amount, since_ms = f"{'At least ' if is_partial else ''}{len(jobs):,}", min(job.since_ms for job in jobs)
-        subject = f"steps named {step}" if step else f"jobs of the handler {profile.handler}"
+        task = _command_task(view, first, profile.handler) or f"the handler {profile.handler}"
+        subject = f"steps named {step}" if step else f"jobs of {task}"
         summary = f"{amount} {subject}{place} have failed."
         if first.is_recurring:
             # The start of the consecutive failures is looked up only for the first job of the group, so another job may
@@ -94,6 +107,12 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         step=step,
         error=error_of(execution_row),
     )
+
+
+def _command_task(view: View, job: FailingJob, handler: str) -> str:
+    """Returns the task of a shell job, because all commands have one handler. Returns "" for other jobs."""
+    group = failure_group_of(view, *job.latest) if handler == SHELL_HANDLER else None
+    return group.task if group else ""
 
 
 def _job(view: View, job: int, handler: str) -> str:

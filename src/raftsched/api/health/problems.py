@@ -4,7 +4,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 from raftsched.api.jobs.messages import optional_timestamp
-from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.error_patterns import cause_line
+from raftsched.model.failure_groups import LINE_MAX_LENGTH
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 T = TypeVar("T")
@@ -26,7 +27,7 @@ def problem(
         next_step=next_step,
         command=command and f"raftsched {command}",
         since_time=optional_timestamp(since_ms or None),
-        error=main_line(error)[:LINE_MAX_LENGTH],
+        error=cause_line(error)[:LINE_MAX_LENGTH],
         **{"severe": True} | fields,
     )
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from raftsched.api.health import alerting
-from raftsched.api.health.failures import dead_letter_problems, failing_problems
+from raftsched.api.health.failures import add_failure_groups, dead_letter_problems, failing_problems
 from raftsched.api.health.nodes import node_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
@@ -117,6 +117,7 @@ class HealthChecker:
                 *dead_letter_problems(view),
                 *alerting.rule_problems(view),
             ]
+            add_failure_groups(view, problems)
             is_partial |= failing.is_partial or has_unread_reports
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))

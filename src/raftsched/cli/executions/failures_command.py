@@ -1,4 +1,4 @@
-"""`raftsched failures`: groups failed executions by similar errors, and prints the command that replays a group."""
+"""`raftsched failures`: ranks failed executions by task and cause, and prints the command that replays a group."""
 
 import shlex
 
@@ -17,6 +17,7 @@ from raftsched.cli.search.searching import ProgressLine
 from raftsched.client import Execution, ExecutionState, FailureGroup, Failures
 from raftsched.client.messages.filters import DeadLetterFilter
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.handler_sets import SHELL_HANDLER
 
 _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
 
@@ -30,16 +31,16 @@ _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
     type=WholeNumber(1),
     default=100_000,
     show_default=True,
-    help="Stop counting after about this many failures.",
+    help="With a filter that needs a search, stop counting after about this many failures.",
 )
 @connects_and_watches
 def failures(
     connection: Connection, failed_job: int | str | None, where: DeadLetterFilter, limit: int, count_up_to: int
 ) -> None:
-    """Show failures, grouped by their kind of error.
+    """Show failures by task and cause, the most frequent first.
 
     The command counts dead letters and executions that wait for a retry. With the id or name of a JOB, it shows that
-    job's latest failure in full, and counts the similar failures of all jobs.
+    job's latest failure in full, and counts the failures with the same task and cause.
 
     \b
     Examples:
@@ -60,12 +61,12 @@ def failures(
             if latest.namespace != client.namespace:
                 where.setdefault("namespace", latest.namespace)
         if latest is not None or not failed_job:
-            found = client.failures(count_up_to=count_up_to, linearizable=True, on_progress=line.show, **where)
+            found = client.failures(
+                limit=limit, count_up_to=count_up_to, linearizable=True, on_progress=line.show, **where
+            )
     if connection.as_json:
-        groups = found.groups
-        print_json(
-            {"latest": latest, "groups": groups[:limit], "more": len(groups) > limit, "complete": found.complete}
-        )
+        more = found.group_count > limit
+        print_json({"latest": latest, "groups": found.groups, "more": more, "complete": found.complete})
         return
     if latest is not None:
         _print_failure(latest)
@@ -73,10 +74,10 @@ def failures(
         click.echo(escape_controls(f"no failed execution of job {failed_job} was found"))
         click.echo(f"if it did not run at all, see: {_command(connection, 'why', str(failed_job), *_namespace(where))}")
         return
-    _print_groups(found, limit, title="similar failures" if latest else "")
-    if group := next((group for group in found.groups[:limit] if group.dead_letters), None):
+    _print_groups(found, title="similar failures" if latest else "")
+    if group := next((group for group in found.groups if group.dead_letters), None):
         options = as_options({**where, "failure_group": group.id})
-        click.echo(f"\nto run the dead letters of {'this' if len(found.groups) == 1 else 'a'} group again:")
+        click.echo(f"\nto run the dead letters of {'this' if found.group_count == 1 else 'a'} group again:")
         click.echo(f"  {_command(connection, 'dead-letter', 'replay', *options)}")
 
 
@@ -104,10 +105,10 @@ def _print_failure(one: Execution) -> None:
     click.echo()
 
 
-def _print_groups(found: Failures, limit: int, title: str) -> None:
-    has_steps = any(group.steps for group in found.groups[:limit])
+def _print_groups(found: Failures, title: str) -> None:
+    has_steps = any(group.steps for group in found.groups)
     print_table(
-        ("group", "dead", "retrying", "first", "last", "handlers", *["steps"] * has_steps, "error"),
+        ("group", "dead", "retrying", "first", "last", "task", *["steps"] * has_steps, "workers", "error"),
         (
             (
                 group.id,
@@ -115,27 +116,35 @@ def _print_groups(found: Failures, limit: int, title: str) -> None:
                 group.count - group.dead_letters,
                 group.first_time,
                 group.last_time,
-                group.handlers,
+                group.task or group.handlers,
                 *[tuple(map(step_of, group.steps))] * has_steps,
+                _workers(group),
                 _cause(group),
             )
-            for group in found.groups[:limit]
+            for group in found.groups
         ),
         empty="no matching failure waits for a retry or a replay",
         title=title,
     )
-    if len(found.groups) > limit:
-        click.echo(f"there are {len(found.groups):,} groups: see --limit")
+    if found.group_count > len(found.groups):
+        click.echo(f"there are {found.group_count:,} groups: see --limit")
     if not found.complete:
-        counted = sum(group.count for group in found.groups)
-        click.echo(f"only the newest {counted:,} failures were counted: see --count-up-to")
+        click.echo("not all failures were counted: see --count-up-to, or ask again when fewer arrive")
+
+
+def _workers(group: FailureGroup) -> str:
+    named = [f"{one.name} ({one.count:,})" if group.worker_count > 1 else one.name for one in group.workers[:2]]
+    others = group.worker_count - len(named)
+    return ", ".join(named) + (f" and {others:,} more" if others else "")
 
 
 def _cause(group: FailureGroup) -> str:
     """Returns the group's error pattern. For a single failure, returns the real error, whose numbers are not masked."""
-    if group.count == 1 and group.example.error:
+    if group.count == 1 and group.example.error and not group.message:
         return main_line(group.example.error)[:LINE_MAX_LENGTH]
-    return ": ".join(filter(None, (group.error_class, group.pattern)))
+    # The class of a command's error is the worker's own, and says nothing.
+    error_class = "" if group.handlers == (SHELL_HANDLER,) else group.error_class
+    return ": ".join(filter(None, (error_class, group.message if group.count == 1 else group.pattern)))
 
 
 def _command(connection: Connection, *words: str) -> str:

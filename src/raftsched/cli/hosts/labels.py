@@ -1,4 +1,5 @@
 """The labels that tie a job to its host, and to the declaration with `hosts` that `apply` has expanded into it."""
 
+from raftsched.model.handler_sets import DECLARED_AS_LABEL as DECLARED_AS_LABEL
+
 HOST_LABEL = "host"
-DECLARED_AS_LABEL = "declared-as"

@@ -18,7 +18,7 @@ from raftsched.cli.printing.output import cell, print_facts, print_json, print_t
 from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import time_or_delay
-from raftsched.client import NodeRun, NodeState, NodeTooOld, WorkflowInfo, WorkflowRun, WorkflowState
+from raftsched.client import NodeRun, NodeState, NodeTooOld, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 from raftsched.model.failure_groups import main_line
 
 
@@ -50,7 +50,7 @@ def list_workflows(connection: Connection, namespace: str, state: str | None, se
 
 def _workflow_row(one: WorkflowInfo) -> tuple[object, ...]:
     name, last_state = one.name or f"({one.first_node})", one.last_run and one.last_run.state
-    return one.id, name, one.state, one.node_count, last_state, one.next_run_time, one.namespace
+    return one.id, name, _shown_state(one), one.node_count, last_state, one.next_run_time, one.namespace
 
 
 @click.command("get", epilog=EXIT_CODES_HELP)
@@ -126,12 +126,18 @@ def history(connection: Connection, workflow_id: int | str, namespace: str, limi
     )
 
 
+def _shown_state(info: WorkflowInfo) -> WorkflowState | RunState:
+    """COMPLETED only means that no further run will begin, but it reads like a success."""
+    has_failed = info.last_run is not None and info.last_run.state is RunState.FAILED
+    return RunState.FAILED if has_failed and info.state is WorkflowState.COMPLETED else info.state
+
+
 def _print_run(info: WorkflowInfo, run: WorkflowRun) -> None:
     facts = {
         "workflow": info.id,
         "name": info.name,
         "application": info.application,
-        "state": info.state,
+        "state": _shown_state(info),
         "pause note": info.pause_note,
         "cron": info.cron and f"{info.cron} in {info.time_zone}",
         "every": info.every,

@@ -4,6 +4,8 @@ A long search takes many pages. After each page, `on_progress` is called with th
 That callback must not call the client. To stop a search, stop iterating.
 """
 
+import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar, Unpack
@@ -21,7 +23,7 @@ from raftsched.client.messages.filters import (
     execution_filter,
     job_filter,
 )
-from raftsched.client.searches import FailureGroup, Failures, JobOrder, group_value
+from raftsched.client.searches import FailedWorker, FailureGroup, Failures, JobOrder, group_value
 from raftsched.client.values import DeadLetter, Execution, Job, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -34,6 +36,9 @@ Searched = TypeVar(
     execution_pb2.ListFailureGroupsResponse,
 )
 _MAX_NAMED = 10
+_MAX_RANKED = 1_000
+_GROUPS_PER_PAGE = 100
+_RANKING_POLL_S = 0.5
 
 
 class SearchCalls(ClientPart):
@@ -180,32 +185,63 @@ class SearchCalls(ClientPart):
     async def failures(
         self,
         *,
+        limit: int | None = None,
         count_up_to: int = 100_000,
         linearizable: bool = False,
         on_progress: OnProgress | None = None,
         **where: Unpack[ExecutionFilter],
     ) -> Failures:
-        """Groups failures by similar errors, and counts them.
+        """Groups failures by task and cause, and counts them.
 
-        It counts from the newest failure backwards, one page of results at a time, and stops after the page on which
-        the total reaches `count_up_to`. Without a `state` filter, it covers executions that are waiting for a retry and
-        dead letters that can be replayed.
+        Without a `state` filter, it covers executions that are waiting for a retry and dead letters that can be
+        replayed.
+
+        `limit` asks for only the largest groups. The node then counts all failures, if the limit is at most 1,000 and
+        the filter has only a namespace, queue, handler, group and times. Otherwise the call counts from the newest
+        failure backwards, one page at a time, and stops after the page on which the total reaches `count_up_to`.
         """
-        if not isinstance(count_up_to, int) or count_up_to < 1:
-            raise InvalidField("must be a positive integer", field="count_up_to")
+        for field, number in (("count_up_to", count_up_to), ("limit", 1 if limit is None else limit)):
+            if not isinstance(number, int) or number < 1:
+                raise InvalidField("must be a positive integer", field=field)
         request = execution_pb2.ListFailureGroupsRequest(filter=execution_filter(where, self.namespace))
+        if limit and limit <= _MAX_RANKED:
+            request.ranked, request.page_size = True, max(limit, _GROUPS_PER_PAGE)
         groups: dict[str, FailureGroup] = {}
         while count_up_to > 0:
             request.read.CopyFrom(self._read(linearizable))
             page = await self._call(lambda stubs: stubs.executions.ListFailureGroups, request)
+            if page.HasField("totals"):
+                page = await self._whole_ranking(request, page, on_progress)
+                ranked = tuple(map(group_value, page.groups[:limit]))
+                return Failures(groups=ranked, complete=not page.totals.uncounted, group_count=page.totals.groups)
             for group in map(group_value, _reported(page, on_progress).groups):
                 groups[group.id] = _sum(groups[group.id], group) if group.id in groups else group
                 count_up_to -= group.count
-            request.page_token = page.next_page_token
+            request.page_token, request.ranked = page.next_page_token, False
             if not request.page_token:
                 break
         largest_first = sorted(groups.values(), key=lambda group: -group.count)
-        return Failures(groups=tuple(largest_first), complete=not request.page_token)
+        return Failures(groups=tuple(largest_first[:limit]), complete=not request.page_token, group_count=len(groups))
+
+    async def _whole_ranking(
+        self,
+        request: execution_pb2.ListFailureGroupsRequest,
+        page: execution_pb2.ListFailureGroupsResponse,
+        on_progress: OnProgress | None,
+    ) -> execution_pb2.ListFailureGroupsResponse:
+        """Asks again until the node has read all failures, or until they arrive faster than it reads them."""
+        request.read.CopyFrom(job_pb2.ReadOptions(min_index=page.index))
+        at_first = least = page.totals.uncounted
+        while 0 < page.totals.uncounted <= least:
+            least = page.totals.uncounted
+            if on_progress is not None:
+                on_progress(1 - least / at_first)
+            await asyncio.sleep(_RANKING_POLL_S)
+            later = await self._call(lambda stubs: stubs.executions.ListFailureGroups, request)
+            if not later.HasField("totals"):
+                break
+            page = later
+        return page
 
 
 def _reported(page: Searched, on_progress: OnProgress | None) -> Searched:
@@ -222,8 +258,12 @@ def _dead_letter(message: execution_pb2.Execution) -> DeadLetter:
 
 
 def _sum(newer: FailureGroup, older: FailureGroup) -> FailureGroup:
+    workers = Counter({one.name: one.count for one in newer.workers})
+    workers.update({one.name: one.count for one in older.workers})
     return replace(
         newer,
+        workers=tuple(FailedWorker(name=name, count=count) for name, count in workers.most_common(_MAX_NAMED)),
+        worker_count=max(newer.worker_count, older.worker_count, len(workers)),
         count=newer.count + older.count,
         dead_letters=newer.dead_letters + older.dead_letters,
         first_time=min(newer.first_time, older.first_time),

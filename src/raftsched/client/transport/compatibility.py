@@ -126,6 +126,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.ListDeadLettersRequest.payload_previews": NewField("0.5.0", is_droppable=True),
     "raftsched.v1.ListOccurrencesRequest.payload_previews": NewField("0.5.0", is_droppable=True),
     "raftsched.v1.ListFailureGroupsRequest.payload_previews": NewField("0.5.0", is_droppable=True),
+    "raftsched.v1.ListFailureGroupsRequest.ranked": NewField("0.6.0", is_droppable=True),
     "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }

@@ -1,4 +1,4 @@
-// The Failures page: dead letters and executions that await a retry, grouped by cause.
+// The Failures page: dead letters and executions that await a retry, grouped by task and cause.
 
 import { mergedGroups } from "../api/failures.js";
 import { read } from "../api/readings.js";
@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { hrefWith, route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
+import { errorClass, failedWorkers, groupActions, stillCounting, taskName } from "../panels/failure-causes.js";
 import { chip, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import {
   argumentsLine,
@@ -15,13 +16,14 @@ import {
   isSearching,
   jobSearch,
   previews,
+  ranked,
   searchedText,
   searchFields,
   searchOptions,
 } from "../ui/job-search.js";
 import { empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded, searchState } from "../ui/loaded.js";
-import { className, graphLink, latestMessage, stepName } from "../ui/names.js";
+import { graphLink, latestMessage, stepName } from "../ui/names.js";
 import { ago } from "../ui/times.js";
 
 const SHOWN_GROUPS = 100;
@@ -40,10 +42,11 @@ export function failuresPage() {
   };
   const reading = read(
     "GET /api/failure-groups",
-    { ...asQuery(executions), ...previews() },
+    { ...asQuery(executions), ...previews(), ...ranked() },
     { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) },
   );
   const groups = mergedGroups(reading.data?.items ?? []);
+  const rarer = (reading.data?.totals?.groups ?? groups.length) - SHOWN_GROUPS;
   const isFiltered = Object.values(executions).some(Boolean);
   return [
     heading("Failures", {
@@ -63,7 +66,7 @@ export function failuresPage() {
     ),
     bulkProgress(),
     searchState(reading),
-    loaded(reading, ({ next_cursor }) => [
+    loaded(reading, ({ next_cursor, totals }) => [
       next_cursor &&
         !reading.pending &&
         notice(
@@ -71,11 +74,9 @@ export function failuresPage() {
           "These counts cover only the newest executions.",
           "Replay and Discard count all matches before they act.",
         ),
-      groups
-        .slice(0, SHOWN_GROUPS)
-        .map((group) => groupCard(group, { executions: { ...executions, failure_group: group.id } })),
-      groups.length > SHOWN_GROUPS &&
-        h("p.muted", {}, `Search to see ${plural(groups.length - SHOWN_GROUPS, "rarer cause")}.`),
+      stillCounting(totals),
+      groups.slice(0, SHOWN_GROUPS).map((group) => groupCard(group, executions)),
+      rarer > 0 && h("p.muted", {}, `Search to see ${plural(rarer, "rarer cause")}.`),
       !groups.length && !next_cursor && sheet(isFiltered ? noMatch() : empty("Nothing is failing")),
     ]),
   ];
@@ -87,23 +88,11 @@ function noMatch() {
   return empty("No failure matches", text && inErrors);
 }
 
-/** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection} selection */
-function groupCard(group, selection) {
-  const {
-    id,
-    error_class,
-    pattern,
-    count: total,
-    dead_letters,
-    first_time,
-    last_time,
-    handlers,
-    steps,
-    example,
-  } = group;
-  const title = className(error_class);
+/** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection["executions"]} where */
+function groupCard(group, where) {
+  const { id, error_class, pattern, count: total, dead_letters, first_time, last_time, steps, example } = group;
   const message = latestMessage(group);
-  const about = `${title}: ${pattern}`;
+  const workers = failedWorkers(group);
   return h(
     "article.card",
     { key: id },
@@ -113,18 +102,12 @@ function groupCard(group, selection) {
       h(
         "div.row",
         {},
-        h("h2", { title: error_class }, title),
+        h("h2", {}, taskName(group)),
+        errorClass(group) && h("span.muted", { title: error_class }, errorClass(group)),
         dead_letters > 0 && h("span.badge.bad", {}, plural(dead_letters, "dead letter")),
         total > dead_letters && h("span.badge.warn", {}, `${count(total - dead_letters)} retrying`),
       ),
-      h(
-        "div.row",
-        {},
-        dead_letters > 0 && [
-          bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
-          bulkAction("Discard", "DISCARD_DEAD_LETTERS", selection, about),
-        ],
-      ),
+      h("div.row", {}, groupActions(group, where)),
     ),
     message && h("pre", {}, message),
     total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)} like “${pattern}”`),
@@ -138,14 +121,7 @@ function groupCard(group, selection) {
     h(
       "div.row.spread",
       {},
-      h(
-        "span.muted",
-        {},
-        `${handlers.length > 1 ? "Handlers" : "Handler"} ${handlers.join(", ")} · first `,
-        ago(first_time),
-        ", latest ",
-        ago(last_time),
-      ),
+      h("span.muted", {}, "First ", ago(first_time), ", latest ", ago(last_time), workers && [" · on ", workers]),
       h(
         "div.row.links",
         {},

@@ -10,16 +10,16 @@ import { clock, duration, durationMs, MINUTE_MS, ms, now } from "../lib/time.js"
 import { alertGroups } from "../panels/alert-groups.js";
 import { backlog } from "../panels/backlog.js";
 import { executionTable } from "../panels/execution-table.js";
+import { causeTable, largestCauses } from "../panels/failure-causes.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
 import { isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
-import { className, executionName, latestMessage } from "../ui/names.js";
+import { executionName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
-import { ago } from "../ui/times.js";
 import { NO_JOBS } from "./jobs.js";
 import { NO_WORKERS } from "./workers.js";
 
@@ -51,7 +51,6 @@ export function overviewPage() {
           longest.length ? queueTable(longest.slice(0, ROWS), false) : empty("All queues are idle"),
         ),
       ),
-      card("Failures by cause", link("All failures", "failures"), failing()),
       card("Running now", link("All running", "runs", { status: "running" }), running(load.data?.running)),
       card("Busiest workers", link("All workers", "workers"), loaded(status(), busiest)),
     ),
@@ -71,12 +70,8 @@ function namespaceOverview() {
         ? card("Open alerts", link("All alerts", "alerts"), alertGroups(items))
         : notice("good", "No open alerts"),
     ),
-    h(
-      "div.pairs",
-      {},
-      card("Failures by cause", link("All failures", "failures"), failing()),
-      card("Running now", link("All running", "runs", { status: "running" }), running(undefined)),
-    ),
+    card("Failures by cause", link("All failures", "failures"), failing()),
+    card("Running now", link("All running", "runs", { status: "running" }), running(undefined)),
     card(
       "Latest executions",
       link("All executions", "runs"),
@@ -134,21 +129,11 @@ function figures(load, slowest) {
 }
 
 function failing() {
-  return loaded(read("GET /api/failure-groups", {}, RARELY), ({ items, next_cursor }) =>
-    items.length
-      ? table(items.slice(0, ROWS), ({ id }) => id, [
-          [
-            "Cause",
-            (group) =>
-              twoLines(
-                link(className(group.error_class), `runs/${group.example?.execution_id}`),
-                h("span.clamped", {}, latestMessage(group)),
-              ),
-          ],
-          ["Executions", (group) => `${count(group.count)}${next_cursor ? "+" : ""}`, "number"],
-          ["Latest", ({ last_time }) => ago(last_time), "number"],
-        ])
-      : empty(next_cursor ? "No failures among the latest executions" : "Nothing is failing"),
+  const { reading, groups } = largestCauses();
+  return loaded(reading, (response) =>
+    groups.length
+      ? causeTable(groups, response)
+      : empty(response.next_cursor ? "No failures among the latest executions" : "Nothing is failing"),
   );
 }
 

@@ -18,7 +18,7 @@ import { openDialog } from "../ui/dialog.js";
 import { card, code, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { errorLine, executionLink, jobLink, scheduleName, workflowName } from "../ui/names.js";
-import { appearance, badge, skipReason } from "../ui/status.js";
+import { appearance, badge, skipReason, workflowStatus } from "../ui/status.js";
 import { ago, at } from "../ui/times.js";
 
 const FEW_STEPS = 12;
@@ -48,7 +48,7 @@ export function workflowPage(workflow_id) {
     return [
       heading(workflowName(workflow), {
         parent: link("Workflows", "workflows"),
-        badge: badge(workflow.status),
+        badge: badge(workflowStatus(workflow)),
         detail: [
           scheduleName(workflow),
           workflow.cron && ` · ${workflow.cron.time_zone}`,

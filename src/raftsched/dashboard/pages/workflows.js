@@ -8,7 +8,7 @@ import { exactFilter, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { inNamespace, scheduleName, workflowName } from "../ui/names.js";
-import { badge } from "../ui/status.js";
+import { badge, workflowStatus } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { stepCounts } from "./workflow.js";
@@ -52,7 +52,7 @@ export function workflowsPage() {
                     inNamespace(one.namespace, plural(one.node_count, "step")),
                   ),
               ],
-              ["Status", ({ status }) => badge(status)],
+              ["Status", (one) => badge(workflowStatus(one))],
               ["Schedule", (one) => twoLines(scheduleName(one), one.cron?.time_zone)],
               [
                 "Last run",

@@ -13,6 +13,7 @@ import { exactFilter, filter } from "./filters.js";
 const STEPS_LEVEL = 3;
 const CONTENTS_LEVEL = 5;
 const ARGUMENT_LEVEL = 6;
+const RANKING_LEVEL = 6;
 const TEXT_MAX_LENGTH = 200;
 
 const level = () => status().data?.level ?? 0;
@@ -68,6 +69,9 @@ export const searchOptions = (name = "q") => (isSearching(name) ? { pages: Numbe
 
 /** Returns the request field that makes a list include what `argumentsLine` shows. */
 export const previews = () => ({ payload_previews: level() >= CONTENTS_LEVEL });
+
+/** Returns the request field that asks for the largest failure groups, each counted over all executions. */
+export const ranked = () => ({ ranked: level() >= RANKING_LEVEL || undefined });
 
 /** @param {string} text */
 const oneLine = (text) => visible(text).replace(/\s+/g, " ");

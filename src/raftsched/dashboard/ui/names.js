@@ -91,7 +91,8 @@ export function errorLine(error) {
  * Returns the message of a group's newest failure, without its class.
  * @param {Api.FailureGroup} group
  */
-export function latestMessage({ error_class, example, pattern }) {
+export function latestMessage({ error_class, example, pattern, message }) {
+  if (message) return message;
   const [line, prefix] = [errorLine(example?.error ?? ""), `${className(error_class)}: `];
   return (line.startsWith(prefix) ? line.slice(prefix.length) : line) || pattern;
 }

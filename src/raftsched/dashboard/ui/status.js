@@ -97,6 +97,13 @@ export function executionStatus({ status, attempt, waiting }) {
 export const runStatus = ({ outcome, attempt, waits_for }) =>
   waits_for ? `AWAITS_${waits_for.toUpperCase()}` : executionStatus({ status: outcome, attempt });
 
+/**
+ * Returns the status to display for a workflow. In the API, COMPLETED only means that no further run will begin.
+ * @param {Api.Workflow} workflow
+ */
+export const workflowStatus = ({ status, last_run }) =>
+  status === "COMPLETED" && last_run?.status === "FAILED" ? "FAILED" : status;
+
 /** @param {{status: string | null}} execution */
 export const hasEnded = ({ status }) => ["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "");
 

@@ -7,13 +7,13 @@ from raftsched.model.errors import NoResult, ResultRemoved
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of, parent_of
+from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, families, output_rows, shared_attempts, superseded
-from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
@@ -152,7 +152,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         workers.get(row.session, ""),
         job_name=rows.job_name(job_row) if job_row is not None else "",
         profile=profile,
-        failure=failure_of(view, execution, execution_row),
+        failure=failure_group_of(view, execution, execution_row),
         change_ms=change_ms(execution_row),
         step=step_name(view, row.job),
         parent=parent_of(view, row.job),

@@ -17,6 +17,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, reduce
+from itertools import islice, takewhile
 
 import numpy as np
 from numpy.typing import NDArray
@@ -45,6 +46,7 @@ _KEY = struct.Struct(">BQ")
 _KEY_FIELDS = np.dtype([("tag", "u1"), ("number", ">i8")])
 _BOUNDS = struct.Struct(">QQ")
 _BOUNDS_TAG = 128
+_BITMAPS_AT_ONCE = 128
 # So many executions share the fixed cost of finding their index states and times.
 _EVALUATED_AT_ONCE = 128
 # Time bounds that enclose no time.
@@ -100,6 +102,22 @@ def nearest_section(view: View, index_states: Iterable[int], execution: int) -> 
                 found[section] = found.get(section, 0) | int.from_bytes(cursor.value())
     section = max(found)
     return section << SECTION_BITS, found[section]
+
+
+def ids_in(view: View, index_state: int) -> tuple[Ints, int]:
+    """Returns all ids of an index state in order, and the number of bitmaps read. It is paced (store/pacing.py)."""
+    view.catch_up()
+    cursor, tag = view.cursor(view.tables.execution_index), bytes((index_state,))
+    bitmaps = takewhile(lambda row: row[0].startswith(tag), cursor.iternext() if cursor.set_range(tag) else ())
+    parts, count = [arrays.ints(())], 0
+    while some := list(islice(bitmaps, _BITMAPS_AT_ONCE)):
+        view.pace.give_way()
+        sections = arrays.ints(np.frombuffer(b"".join([key for key, _ in some]), _KEY_FIELDS)["number"])
+        packed = np.frombuffer(b"".join([value[::-1] for _, value in some]), np.uint8)
+        bits = np.flatnonzero(np.unpackbits(packed, bitorder="little").view(np.bool_))
+        parts.append((sections[bits >> SECTION_BITS] << SECTION_BITS) + (bits & (_SECTION - 1)))
+        count += len(some)
+    return np.concatenate(parts), count
 
 
 class IndexBuffer:

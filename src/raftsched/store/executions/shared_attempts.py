@@ -9,9 +9,14 @@ ids. A row's key does not change when its first execution is removed. Rows of le
 segments (store/earlier/columns.py) in place of the execution block.
 """
 
-from collections.abc import Iterator, Sequence
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby
+
+import lmdb
 
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
@@ -22,6 +27,8 @@ from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow, cu
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.writer import Writer
+
+_SharedRow = tuple[bytes, bytes, bytes]
 
 META_COUNT = b"shared_attempts"
 _AS_BLOCK = b"\x01"
@@ -70,11 +77,34 @@ def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
 
 def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
     """Yields up to MAX_ATTEMPTS of an execution's attempts, newest first, from this table and from `attempts`."""
+    yield from _newest_among(reads.cursor(reads.tables.attempts), _rows_of(reads, execution >> CHUNK_BITS), execution)
+
+
+def of_each(reads: Reads, executions: Iterable[int]) -> Iterator[Iterator[AttemptRow]]:
+    """Yields `newest_first` for each execution, and reads each chunk only once if the ids are in order."""
+    cursor = reads.cursor(reads.tables.attempts)
+    for chunk, ids in groupby(executions, lambda number: number >> CHUNK_BITS):
+        in_blocks: defaultdict[int, list[_SharedRow]] = defaultdict(list)
+        in_segments = []
+        for row in _rows_of(reads, chunk):
+            key, _, packed = row
+            if key[_PAIR_BYTES:] != _AS_BLOCK:
+                in_segments.append(row)
+                continue
+            for execution in _cached_block(packed).ids.tolist():
+                in_blocks[execution].append(row)
+        for execution in ids:
+            yield _newest_among(cursor, in_blocks[execution] + in_segments, execution)
+
+
+def _newest_among(
+    cursor: lmdb.Cursor[bytes], shared_rows: Iterable[_SharedRow], execution: int
+) -> Iterator[AttemptRow]:
+    """`cursor` is on the table `attempts`, and `shared_rows` include all those that have the execution."""
     found: dict[int, tuple[bytes, bytes | None]] = {}
-    for key, head, packed in _rows_of(reads, execution >> CHUNK_BITS):
+    for key, head, packed in shared_rows:
         if execution_row := _row_in(key, packed, execution):
             found[keys.unpack_pair(key[:_PAIR_BYTES])[1]] = head[rows.TEXT_LENGTH.size :], execution_row
-    cursor = reads.cursor(reads.tables.attempts)
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(execution)) else ():
         owner, token = keys.unpack_pair(key)
         if owner != execution:
@@ -107,7 +137,7 @@ def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
         writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) - removed))
 
 
-def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, bytes]]:
+def _rows_of(reads: Reads, chunk: int) -> Iterator[_SharedRow]:
     """Yields the key, the packed common fields and the packed executions of each row of a chunk."""
     cursor = reads.cursor(reads.tables.shared_attempts)
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(chunk << CHUNK_BITS)) else ():

@@ -76,10 +76,12 @@ async def test_dead_letters_are_filtered_in_both_orders(client: Client) -> None:
 
 async def test_failures_are_counted_by_group(client: Client) -> None:
     found = await client.failures()
-    timeouts, others = found.groups
-    assert (timeouts.error_class, timeouts.pattern, timeouts.handlers) == ("db.Timeout", "row *", ("even", "odd"))
-    assert (timeouts.count, timeouts.dead_letters, timeouts.example.id, others.count) == (3, 2, 4, 1)
-    assert (timeouts.first_time, timeouts.last_time, found.complete) == (START + MINUTE, START + 4 * MINUTE, True)
+    timeouts, retrying, others = found.groups
+    assert (timeouts.error_class, timeouts.pattern, timeouts.handlers) == ("db.Timeout", "row *", ("odd",))
+    assert (timeouts.count, timeouts.dead_letters, timeouts.example.id, others.count) == (2, 2, 3, 1)
+    assert (retrying.task, retrying.pattern, retrying.count, retrying.dead_letters) == ("even", "row *", 1, 0)
+    assert (timeouts.first_time, timeouts.last_time, found.complete) == (START + MINUTE, START + 3 * MINUTE, True)
+    assert await client.failures(limit=5) == found
     assert (await client.failures(count_up_to=1)).complete == (search_page.PAGE_MAX_COST > 1)
     await client.replay([one.execution.id async for one in client.dead_letters(failure_group=timeouts.id)])
     assert [group.count for group in (await client.failures()).groups] == [1, 1]

@@ -1,9 +1,12 @@
 """Evaluates job and execution filters on stored rows, and adds up the cost so that a search can bound its work."""
 
+from functools import cached_property
+
 import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.failure_groups import Grouper
 from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name
 from raftsched.state.queries.search import contents
 from raftsched.store import arrays, keys, rows
@@ -186,6 +189,10 @@ class ExecutionMatcher(_Matcher):
         self.since_ms = _bound_ms(wanted.since)
         self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
 
+    @cached_property
+    def _grouper(self) -> Grouper:
+        return Grouper(self._view)
+
     def index_states(self) -> list[int] | None:
         """Returns the index states whose bitmaps in the execution index cover all matches.
 
@@ -261,8 +268,8 @@ class ExecutionMatcher(_Matcher):
         failure = failure_of(self._view, execution, execution_row)
         return (
             failure is not None
-            and group in ("", failure.id)
             and (not error_class or f".{failure.error_class}".endswith(f".{error_class}"))
+            and (not group or self._grouper.is_in(group, execution, execution_row, failure))
         )
 
 

@@ -1,0 +1,124 @@
+// The ranked list of failure groups on the Overview, and the parts of a group that the Failures page shows too.
+
+import { mergedGroups } from "../api/failures.js";
+import { read } from "../api/readings.js";
+import { may } from "../api/rights.js";
+import { bulkAction } from "../dialogs/bulk.js";
+import { h } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { isLevelKnown, ranked } from "../ui/job-search.js";
+import { link, NOTHING } from "../ui/layout.js";
+import { className, inNamespace, latestMessage, stepName } from "../ui/names.js";
+import { table, twoLines } from "../ui/table.js";
+import { ago } from "../ui/times.js";
+
+const SHOWN_CAUSES = 7;
+const NAMED_WORKERS = 2;
+
+/** Reads the largest failure groups. Below level 6, they are counted among the newest executions only. */
+export function largestCauses() {
+  const asked = ranked();
+  const reading = read(
+    "GET /api/failure-groups",
+    { ...asked, limit: asked.ranked && SHOWN_CAUSES },
+    { pages: 1, everyMs: asked.ranked ? 0 : 9000, waits: !isLevelKnown() },
+  );
+  return { reading, groups: mergedGroups(reading.data?.items ?? []).slice(0, SHOWN_CAUSES) };
+}
+
+/** @param {Api.FailureGroup[]} groups @param {Api.ListFailureGroupsResponse} response */
+export function causeTable(groups, { totals, next_cursor }) {
+  const more = (totals?.groups ?? 0) - groups.length;
+  const sign = next_cursor || totals?.uncounted ? "+" : "";
+  const others = groups.reduce((rest, group) => rest - group.count, totals?.count ?? 0);
+  return [
+    table(groups, ({ id }) => id, [
+      [
+        "Task and cause",
+        (group) =>
+          h(
+            "div.cause",
+            {},
+            link(taskName(group), `runs/${group.example?.execution_id}`),
+            h("p.detail.clamped", { title: latestMessage(group) }, causeText(group)),
+          ),
+        "widest",
+      ],
+      [
+        "Failed",
+        (group) =>
+          twoLines(
+            h("strong", {}, link(`${count(group.count)}${sign}`, "failures", { cause: group.id })),
+            group.count > group.dead_letters &&
+              `${group.dead_letters ? count(group.count - group.dead_letters) : "all"} retrying`,
+          ),
+        "number",
+      ],
+      ["Since", (group) => twoLines(ago(group.first_time), group.count > 1 && ["latest ", ago(group.last_time)])],
+      ["Workers", (group) => failedWorkers(group) ?? NOTHING],
+      may("ReplayDeadLetters") && [
+        "Actions",
+        (group) => groupActions(group, { namespace: group.task ? group.example?.namespace : undefined }),
+        "actions",
+      ],
+    ]),
+    stillCounting(totals),
+    more > 0 && h("p.detail", {}, link(plural(more, "rarer cause"), "failures"), ` with ${plural(others, "failure")}`),
+  ];
+}
+
+/** @param {Api.FailureTotals | null | undefined} totals */
+export const stillCounting = (totals) =>
+  !!totals?.uncounted && h("p.detail", {}, `Still counting: ${plural(totals.uncounted, "failure")} to go.`);
+
+/**
+ * Returns what has failed. A single failure is named by its step or job, which says more than its handler.
+ * @param {Api.FailureGroup} group
+ */
+export function taskName({ task, handlers, example, count }) {
+  const own = count === 1 && example && (example.job_name || stepName(example));
+  return task ? inNamespace(example?.namespace ?? "default", own || task) : own || handlers.join(", ");
+}
+
+/**
+ * Returns the class to display. That of a command's error is the worker's own, and says nothing.
+ * @param {Api.FailureGroup} group
+ */
+export const errorClass = ({ error_class, example }) =>
+  error_class && example?.handler !== "shell.run" ? className(error_class) : "";
+
+/** @param {Api.FailureGroup} group */
+function causeText(group) {
+  const text = group.count === 1 ? latestMessage(group) : group.pattern;
+  return [errorClass(group), text].filter(Boolean).join(": ");
+}
+
+/** @param {Api.FailureGroup} group */
+export function failedWorkers({ workers, worker_count }) {
+  const named = workers.slice(0, NAMED_WORKERS);
+  if (!named.length) return undefined;
+  return h(
+    "span",
+    {},
+    named.map((one, at) => [
+      at > 0 && ", ",
+      h("span.failed-worker", {}, one.name, worker_count > 1 && h("span.muted", {}, ` (${count(one.count)})`)),
+    ]),
+    worker_count > named.length && h("span.muted", {}, ` and ${count(worker_count - named.length)} more`),
+  );
+}
+
+/**
+ * Returns the buttons for the dead letters of a group that also match `where`.
+ * @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection["executions"]} where
+ */
+export function groupActions(group, where) {
+  const selection = { executions: { ...where, failure_group: group.id } };
+  const about = `${taskName(group)}: ${causeText(group)}`;
+  return (
+    group.dead_letters > 0 && [
+      bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
+      bulkAction("Discard", "DISCARD_DEAD_LETTERS", selection, about),
+    ]
+  );
+}

@@ -1,0 +1,73 @@
+"""Finds the task of a failed execution, and with it the failure group (model/failure_groups.py)."""
+
+import json
+import re
+
+from raftsched.model import levels
+from raftsched.model.command_programs import programs_of
+from raftsched.model.failure_groups import FailureGroup, Task, earlier_group_of, group_of
+from raftsched.model.handler_sets import DECLARED_AS_LABEL, SHELL_HANDLER
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.search.contents import place_of_payload
+from raftsched.store import keys, rows
+from raftsched.store.environment import View, level_of
+from raftsched.store.executions.failures import Failure, failure_of
+from raftsched.store.jobs import job_table
+from raftsched.store.jobs.dependency_rows import is_recurring
+from raftsched.store.jobs.step_names import step_name
+
+# A payload may have megabytes, so its command is looked for only at its beginning, and may be cut off.
+_PAYLOAD_BYTES = 16_384
+_COMMAND = re.compile(rb'(?<!\\)"command"\s*:\s*"((?:[^"\\]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4}){0,1000})')
+
+
+class Grouper:
+    """Groups the failures of one view by the rules of its level."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._has_tasks = level_of(view) >= levels.FAILURES_BY_TASK
+
+    def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
+        if not self._has_tasks:
+            return earlier_group_of(failure.error_class, failure.error)
+        return group_of(self._task(execution, execution_row), failure.error_class, failure.error)
+
+    def is_in(self, group: str, execution: int, execution_row: bytes, failure: Failure) -> bool:
+        """An id from an earlier level keeps its meaning, because a bulk action or a script may still have it."""
+        return self.group(execution, execution_row, failure).id == group or (
+            self._has_tasks and earlier_group_of(failure.error_class, failure.error).id == group
+        )
+
+    def _task(self, execution: int, execution_row: bytes) -> Task:
+        view = self._view
+        profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+        if profile.handler != SHELL_HANDLER:
+            return Task(profile.namespace, profile.handler)
+        packed_job = execution_row[rows.EXECUTION_JOB]
+        job = keys.unpack_id(packed_job)
+        if job_row := job_table.get(view, packed_job):
+            decoded = rows.JobRow.unpack(job_row)
+            if declared := decoded.labels.get(DECLARED_AS_LABEL):
+                return Task(profile.namespace, declared, "declaration")
+            if step := step_name(view, job):
+                return Task(profile.namespace, step.title, "step")
+            if is_recurring(view, packed_job, job_row):
+                return Task(profile.namespace, decoded.name or f"job {job}", "job")
+        start = view.get_part(*place_of_payload(view, execution, execution_row), 0, _PAYLOAD_BYTES)
+        command = _command_in(start or b"")
+        return Task(profile.namespace, programs_of(command) or f"job {job}", "program", command)
+
+
+def failure_group_of(view: View, execution: int, execution_row: bytes) -> FailureGroup | None:
+    """Returns the group of the execution's last error; None if it has never failed."""
+    failure = failure_of(view, execution, execution_row)
+    return failure and Grouper(view).group(execution, execution_row, failure)
+
+
+def _command_in(payload: bytes) -> str:
+    if (found := _COMMAND.search(payload)) is None:
+        return ""
+    command: str = json.loads(f'"{found[1].decode(errors="replace")}"', strict=False)
+    # JSON can spell half of a surrogate pair, which no message can hold.
+    return command.encode(errors="replace").decode()
