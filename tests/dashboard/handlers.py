@@ -30,8 +30,8 @@ async def step(context: Context) -> None:
 
 
 @app.handler("images.resize")
-async def resize(_context: Context) -> None:
-    await asyncio.sleep(0.2)
+async def resize(context: Context) -> None:
+    await asyncio.sleep(context.json() if context.payload else 0.2)
 
 
 @app.handler("search.reindex")

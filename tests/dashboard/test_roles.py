@@ -20,6 +20,7 @@ SHARED_PAGES = ["Queues", "Workers", "Limits"]
 OWN_PAGES = [
     "Overview",
     "Failures",
+    "Tasks",
     "Alerts",
     "Jobs",
     "Hosts",

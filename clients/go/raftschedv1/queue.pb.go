@@ -23,6 +23,77 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// What comes first in a list of handlers. Ties go to the handler with more slot time.
+type HandlerOrder int32
+
+const (
+	// The same as SLOWDOWN.
+	HandlerOrder_HANDLER_ORDER_UNSPECIFIED HandlerOrder = 0
+	// The largest Slowdown.factor.
+	HandlerOrder_HANDLER_ORDER_SLOWDOWN  HandlerOrder = 1
+	HandlerOrder_HANDLER_ORDER_SLOT_TIME HandlerOrder = 2
+	HandlerOrder_HANDLER_ORDER_RATE      HandlerOrder = 3
+	HandlerOrder_HANDLER_ORDER_FAILURES  HandlerOrder = 4
+	HandlerOrder_HANDLER_ORDER_WAIT      HandlerOrder = 5
+	HandlerOrder_HANDLER_ORDER_MEDIAN    HandlerOrder = 6
+	HandlerOrder_HANDLER_ORDER_P95       HandlerOrder = 7
+	// By namespace, and then by handler.
+	HandlerOrder_HANDLER_ORDER_NAME HandlerOrder = 8
+)
+
+// Enum value maps for HandlerOrder.
+var (
+	HandlerOrder_name = map[int32]string{
+		0: "HANDLER_ORDER_UNSPECIFIED",
+		1: "HANDLER_ORDER_SLOWDOWN",
+		2: "HANDLER_ORDER_SLOT_TIME",
+		3: "HANDLER_ORDER_RATE",
+		4: "HANDLER_ORDER_FAILURES",
+		5: "HANDLER_ORDER_WAIT",
+		6: "HANDLER_ORDER_MEDIAN",
+		7: "HANDLER_ORDER_P95",
+		8: "HANDLER_ORDER_NAME",
+	}
+	HandlerOrder_value = map[string]int32{
+		"HANDLER_ORDER_UNSPECIFIED": 0,
+		"HANDLER_ORDER_SLOWDOWN":    1,
+		"HANDLER_ORDER_SLOT_TIME":   2,
+		"HANDLER_ORDER_RATE":        3,
+		"HANDLER_ORDER_FAILURES":    4,
+		"HANDLER_ORDER_WAIT":        5,
+		"HANDLER_ORDER_MEDIAN":      6,
+		"HANDLER_ORDER_P95":         7,
+		"HANDLER_ORDER_NAME":        8,
+	}
+)
+
+func (x HandlerOrder) Enum() *HandlerOrder {
+	p := new(HandlerOrder)
+	*p = x
+	return p
+}
+
+func (x HandlerOrder) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HandlerOrder) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_queue_proto_enumTypes[0].Descriptor()
+}
+
+func (HandlerOrder) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_queue_proto_enumTypes[0]
+}
+
+func (x HandlerOrder) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HandlerOrder.Descriptor instead.
+func (HandlerOrder) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{0}
+}
+
 type QueueStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1344,6 +1415,638 @@ func (x *ListWorkersResponse) GetTotal() uint32 {
 	return 0
 }
 
+type ListHandlerStatsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1–1,000; 100 when 0. A page has at most 200 handlers.
+	PageSize  uint32       `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string       `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read      *ReadOptions `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// Empty means all namespaces.
+	Namespace string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Lists only the handler with exactly this name.
+	Handler string `protobuf:"bytes,5,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Lists only the handlers whose name contains this text, ignoring case.
+	Text  string       `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
+	Order HandlerOrder `protobuf:"varint,7,opt,name=order,proto3,enum=raftsched.v1.HandlerOrder" json:"order,omitempty"`
+	// The length of the current period: 10 minutes, 1 hour or 24 hours. By default, the longest of these that leaves some
+	// earlier history to compare with.
+	Period        *durationpb.Duration `protobuf:"bytes,8,opt,name=period,proto3" json:"period,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHandlerStatsRequest) Reset() {
+	*x = ListHandlerStatsRequest{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHandlerStatsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHandlerStatsRequest) ProtoMessage() {}
+
+func (x *ListHandlerStatsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHandlerStatsRequest.ProtoReflect.Descriptor instead.
+func (*ListHandlerStatsRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ListHandlerStatsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListHandlerStatsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListHandlerStatsRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+func (x *ListHandlerStatsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListHandlerStatsRequest) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ListHandlerStatsRequest) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ListHandlerStatsRequest) GetOrder() HandlerOrder {
+	if x != nil {
+		return x.Order
+	}
+	return HandlerOrder_HANDLER_ORDER_UNSPECIFIED
+}
+
+func (x *ListHandlerStatsRequest) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+type ListHandlerStatsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handlers      []*HandlerStats        `protobuf:"bytes,1,rep,name=handlers,proto3" json:"handlers,omitempty"`
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	Periods       *HandlerPeriods        `protobuf:"bytes,4,opt,name=periods,proto3" json:"periods,omitempty"`
+	// The number of matching handlers on all pages.
+	Total uint32 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
+	// How many of those have a slowdown.
+	Slower        uint32 `protobuf:"varint,6,opt,name=slower,proto3" json:"slower,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHandlerStatsResponse) Reset() {
+	*x = ListHandlerStatsResponse{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHandlerStatsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHandlerStatsResponse) ProtoMessage() {}
+
+func (x *ListHandlerStatsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHandlerStatsResponse.ProtoReflect.Descriptor instead.
+func (*ListHandlerStatsResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ListHandlerStatsResponse) GetHandlers() []*HandlerStats {
+	if x != nil {
+		return x.Handlers
+	}
+	return nil
+}
+
+func (x *ListHandlerStatsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListHandlerStatsResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ListHandlerStatsResponse) GetPeriods() *HandlerPeriods {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
+func (x *ListHandlerStatsResponse) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *ListHandlerStatsResponse) GetSlower() uint32 {
+	if x != nil {
+		return x.Slower
+	}
+	return 0
+}
+
+// The times that the figures cover. They are rounded to stored time buckets, and none is older than the history.
+type HandlerPeriods struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requested or default period.
+	Period *durationpb.Duration `protobuf:"bytes,1,opt,name=period,proto3" json:"period,omitempty"`
+	// The start of the earlier period, up to a day before start_time. Unset if the history has nothing before start_time.
+	BeforeTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=before_time,json=beforeTime,proto3" json:"before_time,omitempty"`
+	// The start of the current period, and the end of the earlier one.
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	EndTime   *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// The start of each step of HandlerSteps, over the whole history. Steps shrink from an hour to 10 s towards the end.
+	StepTimes     []*timestamppb.Timestamp `protobuf:"bytes,5,rep,name=step_times,json=stepTimes,proto3" json:"step_times,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandlerPeriods) Reset() {
+	*x = HandlerPeriods{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandlerPeriods) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandlerPeriods) ProtoMessage() {}
+
+func (x *HandlerPeriods) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandlerPeriods.ProtoReflect.Descriptor instead.
+func (*HandlerPeriods) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *HandlerPeriods) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *HandlerPeriods) GetBeforeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BeforeTime
+	}
+	return nil
+}
+
+func (x *HandlerPeriods) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *HandlerPeriods) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *HandlerPeriods) GetStepTimes() []*timestamppb.Timestamp {
+	if x != nil {
+		return x.StepTimes
+	}
+	return nil
+}
+
+// The statistics of one handler in one namespace.
+type HandlerStats struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Handler   string                 `protobuf:"bytes,2,opt,name=handler,proto3" json:"handler,omitempty"`
+	Current   *HandlerFigures        `protobuf:"bytes,3,opt,name=current,proto3" json:"current,omitempty"`
+	// Unset if HandlerPeriods.before_time is.
+	Before *HandlerFigures `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
+	// Set if the handler has become slower, and still is. It does not depend on the period.
+	Slowdown      *Slowdown     `protobuf:"bytes,5,opt,name=slowdown,proto3" json:"slowdown,omitempty"`
+	Steps         *HandlerSteps `protobuf:"bytes,6,opt,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandlerStats) Reset() {
+	*x = HandlerStats{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandlerStats) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandlerStats) ProtoMessage() {}
+
+func (x *HandlerStats) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandlerStats.ProtoReflect.Descriptor instead.
+func (*HandlerStats) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *HandlerStats) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *HandlerStats) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *HandlerStats) GetCurrent() *HandlerFigures {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *HandlerStats) GetBefore() *HandlerFigures {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *HandlerStats) GetSlowdown() *Slowdown {
+	if x != nil {
+		return x.Slowdown
+	}
+	return nil
+}
+
+func (x *HandlerStats) GetSteps() *HandlerSteps {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// A handler's figures for one period. An attempt counts in the period of its end. A time is unset if none was measured.
+type HandlerFigures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Attempts of every outcome, except those that lost their lease.
+	Attempts     uint64  `protobuf:"varint,1,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	AttemptsPerS float64 `protobuf:"fixed64,2,opt,name=attempts_per_s,json=attemptsPerS,proto3" json:"attempts_per_s,omitempty"`
+	// Attempts that failed or timed out.
+	Failed uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	// From an execution's due time to its first lease.
+	MeanWait *durationpb.Duration `protobuf:"bytes,4,opt,name=mean_wait,json=meanWait,proto3" json:"mean_wait,omitempty"`
+	// The median run time. Like p95, it comes from a histogram, and is within 10% of the exact value.
+	Median *durationpb.Duration `protobuf:"bytes,5,opt,name=median,proto3" json:"median,omitempty"`
+	P95    *durationpb.Duration `protobuf:"bytes,6,opt,name=p95,proto3" json:"p95,omitempty"`
+	// The sum of the run times.
+	SlotTime *durationpb.Duration `protobuf:"bytes,7,opt,name=slot_time,json=slotTime,proto3" json:"slot_time,omitempty"`
+	// The share of the slot time of all handlers in the requested namespace, or in all namespaces, from 0 to 1.
+	SlotShare     float64 `protobuf:"fixed64,8,opt,name=slot_share,json=slotShare,proto3" json:"slot_share,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandlerFigures) Reset() {
+	*x = HandlerFigures{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandlerFigures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandlerFigures) ProtoMessage() {}
+
+func (x *HandlerFigures) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandlerFigures.ProtoReflect.Descriptor instead.
+func (*HandlerFigures) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *HandlerFigures) GetAttempts() uint64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *HandlerFigures) GetAttemptsPerS() float64 {
+	if x != nil {
+		return x.AttemptsPerS
+	}
+	return 0
+}
+
+func (x *HandlerFigures) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *HandlerFigures) GetMeanWait() *durationpb.Duration {
+	if x != nil {
+		return x.MeanWait
+	}
+	return nil
+}
+
+func (x *HandlerFigures) GetMedian() *durationpb.Duration {
+	if x != nil {
+		return x.Median
+	}
+	return nil
+}
+
+func (x *HandlerFigures) GetP95() *durationpb.Duration {
+	if x != nil {
+		return x.P95
+	}
+	return nil
+}
+
+func (x *HandlerFigures) GetSlotTime() *durationpb.Duration {
+	if x != nil {
+		return x.SlotTime
+	}
+	return nil
+}
+
+func (x *HandlerFigures) GetSlotShare() float64 {
+	if x != nil {
+		return x.SlotShare
+	}
+	return 0
+}
+
+// A handler's median run time has at least doubled, in enough runs to rule out chance.
+type Slowdown struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `median` divided by `earlier_median`, which counts as at least 1 ms.
+	Factor    float64                `protobuf:"fixed64,1,opt,name=factor,proto3" json:"factor,omitempty"`
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// The median and the number of the runs since start_time.
+	Median *durationpb.Duration `protobuf:"bytes,3,opt,name=median,proto3" json:"median,omitempty"`
+	Runs   uint64               `protobuf:"varint,4,opt,name=runs,proto3" json:"runs,omitempty"`
+	// The same for all earlier runs in the history.
+	EarlierMedian *durationpb.Duration `protobuf:"bytes,5,opt,name=earlier_median,json=earlierMedian,proto3" json:"earlier_median,omitempty"`
+	EarlierRuns   uint64               `protobuf:"varint,6,opt,name=earlier_runs,json=earlierRuns,proto3" json:"earlier_runs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Slowdown) Reset() {
+	*x = Slowdown{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Slowdown) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Slowdown) ProtoMessage() {}
+
+func (x *Slowdown) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Slowdown.ProtoReflect.Descriptor instead.
+func (*Slowdown) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Slowdown) GetFactor() float64 {
+	if x != nil {
+		return x.Factor
+	}
+	return 0
+}
+
+func (x *Slowdown) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *Slowdown) GetMedian() *durationpb.Duration {
+	if x != nil {
+		return x.Median
+	}
+	return nil
+}
+
+func (x *Slowdown) GetRuns() uint64 {
+	if x != nil {
+		return x.Runs
+	}
+	return 0
+}
+
+func (x *Slowdown) GetEarlierMedian() *durationpb.Duration {
+	if x != nil {
+		return x.EarlierMedian
+	}
+	return nil
+}
+
+func (x *Slowdown) GetEarlierRuns() uint64 {
+	if x != nil {
+		return x.EarlierRuns
+	}
+	return 0
+}
+
+// Series for charts, with one value for each of HandlerPeriods.step_times. A time that was not measured is 0.
+type HandlerSteps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attempts      []float64              `protobuf:"fixed64,1,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`
+	Failed        []float64              `protobuf:"fixed64,2,rep,packed,name=failed,proto3" json:"failed,omitempty"`
+	WaitMs        []float64              `protobuf:"fixed64,3,rep,packed,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	MedianMs      []float64              `protobuf:"fixed64,4,rep,packed,name=median_ms,json=medianMs,proto3" json:"median_ms,omitempty"`
+	P95Ms         []float64              `protobuf:"fixed64,5,rep,packed,name=p95_ms,json=p95Ms,proto3" json:"p95_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandlerSteps) Reset() {
+	*x = HandlerSteps{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandlerSteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandlerSteps) ProtoMessage() {}
+
+func (x *HandlerSteps) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandlerSteps.ProtoReflect.Descriptor instead.
+func (*HandlerSteps) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *HandlerSteps) GetAttempts() []float64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
+func (x *HandlerSteps) GetFailed() []float64 {
+	if x != nil {
+		return x.Failed
+	}
+	return nil
+}
+
+func (x *HandlerSteps) GetWaitMs() []float64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return nil
+}
+
+func (x *HandlerSteps) GetMedianMs() []float64 {
+	if x != nil {
+		return x.MedianMs
+	}
+	return nil
+}
+
+func (x *HandlerSteps) GetP95Ms() []float64 {
+	if x != nil {
+		return x.P95Ms
+	}
+	return nil
+}
+
 var File_raftsched_v1_queue_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_queue_proto_rawDesc = "" +
@@ -1452,7 +2155,74 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\aworkers\x18\x01 \x03(\v2\x14.raftsched.v1.WorkerR\aworkers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05total\x18\x04 \x01(\rR\x05total2\xb1\x05\n" +
+	"\x05total\x18\x04 \x01(\rR\x05total\"\xb5\x02\n" +
+	"\x17ListHandlerStatsRequest\x12\x1b\n" +
+	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\x12-\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x1c\n" +
+	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12\x18\n" +
+	"\ahandler\x18\x05 \x01(\tR\ahandler\x12\x12\n" +
+	"\x04text\x18\x06 \x01(\tR\x04text\x120\n" +
+	"\x05order\x18\a \x01(\x0e2\x1a.raftsched.v1.HandlerOrderR\x05order\x121\n" +
+	"\x06period\x18\b \x01(\v2\x19.google.protobuf.DurationR\x06period\"\xf6\x01\n" +
+	"\x18ListHandlerStatsResponse\x126\n" +
+	"\bhandlers\x18\x01 \x03(\v2\x1a.raftsched.v1.HandlerStatsR\bhandlers\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x126\n" +
+	"\aperiods\x18\x04 \x01(\v2\x1c.raftsched.v1.HandlerPeriodsR\aperiods\x12\x14\n" +
+	"\x05total\x18\x05 \x01(\rR\x05total\x12\x16\n" +
+	"\x06slower\x18\x06 \x01(\rR\x06slower\"\xad\x02\n" +
+	"\x0eHandlerPeriods\x121\n" +
+	"\x06period\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12;\n" +
+	"\vbefore_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"beforeTime\x129\n" +
+	"\n" +
+	"start_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
+	"\bend_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x129\n" +
+	"\n" +
+	"step_times\x18\x05 \x03(\v2\x1a.google.protobuf.TimestampR\tstepTimes\"\x9a\x02\n" +
+	"\fHandlerStats\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\ahandler\x18\x02 \x01(\tR\ahandler\x126\n" +
+	"\acurrent\x18\x03 \x01(\v2\x1c.raftsched.v1.HandlerFiguresR\acurrent\x124\n" +
+	"\x06before\x18\x04 \x01(\v2\x1c.raftsched.v1.HandlerFiguresR\x06before\x122\n" +
+	"\bslowdown\x18\x05 \x01(\v2\x16.raftsched.v1.SlowdownR\bslowdown\x120\n" +
+	"\x05steps\x18\x06 \x01(\v2\x1a.raftsched.v1.HandlerStepsR\x05steps\"\xd9\x02\n" +
+	"\x0eHandlerFigures\x12\x1a\n" +
+	"\battempts\x18\x01 \x01(\x04R\battempts\x12$\n" +
+	"\x0eattempts_per_s\x18\x02 \x01(\x01R\fattemptsPerS\x12\x16\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\x126\n" +
+	"\tmean_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bmeanWait\x121\n" +
+	"\x06median\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06median\x12+\n" +
+	"\x03p95\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03p95\x126\n" +
+	"\tslot_time\x18\a \x01(\v2\x19.google.protobuf.DurationR\bslotTime\x12\x1d\n" +
+	"\n" +
+	"slot_share\x18\b \x01(\x01R\tslotShare\"\x89\x02\n" +
+	"\bSlowdown\x12\x16\n" +
+	"\x06factor\x18\x01 \x01(\x01R\x06factor\x129\n" +
+	"\n" +
+	"start_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x121\n" +
+	"\x06median\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06median\x12\x12\n" +
+	"\x04runs\x18\x04 \x01(\x04R\x04runs\x12@\n" +
+	"\x0eearlier_median\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rearlierMedian\x12!\n" +
+	"\fearlier_runs\x18\x06 \x01(\x04R\vearlierRuns\"\x8f\x01\n" +
+	"\fHandlerSteps\x12\x1a\n" +
+	"\battempts\x18\x01 \x03(\x01R\battempts\x12\x16\n" +
+	"\x06failed\x18\x02 \x03(\x01R\x06failed\x12\x17\n" +
+	"\await_ms\x18\x03 \x03(\x01R\x06waitMs\x12\x1b\n" +
+	"\tmedian_ms\x18\x04 \x03(\x01R\bmedianMs\x12\x15\n" +
+	"\x06p95_ms\x18\x05 \x03(\x01R\x05p95Ms*\xfb\x01\n" +
+	"\fHandlerOrder\x12\x1d\n" +
+	"\x19HANDLER_ORDER_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16HANDLER_ORDER_SLOWDOWN\x10\x01\x12\x1b\n" +
+	"\x17HANDLER_ORDER_SLOT_TIME\x10\x02\x12\x16\n" +
+	"\x12HANDLER_ORDER_RATE\x10\x03\x12\x1a\n" +
+	"\x16HANDLER_ORDER_FAILURES\x10\x04\x12\x16\n" +
+	"\x12HANDLER_ORDER_WAIT\x10\x05\x12\x18\n" +
+	"\x14HANDLER_ORDER_MEDIAN\x10\x06\x12\x15\n" +
+	"\x11HANDLER_ORDER_P95\x10\a\x12\x16\n" +
+	"\x12HANDLER_ORDER_NAME\x10\b2\x94\x06\n" +
 	"\fQueueService\x12O\n" +
 	"\n" +
 	"ListQueues\x12\x1f.raftsched.v1.ListQueuesRequest\x1a .raftsched.v1.ListQueuesResponse\x12I\n" +
@@ -1463,7 +2233,8 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"PauseQueue\x12\x1f.raftsched.v1.PauseQueueRequest\x1a .raftsched.v1.PauseQueueResponse\x12R\n" +
 	"\vResumeQueue\x12 .raftsched.v1.ResumeQueueRequest\x1a!.raftsched.v1.ResumeQueueResponse\x12R\n" +
-	"\vListWorkers\x12 .raftsched.v1.ListWorkersRequest\x1a!.raftsched.v1.ListWorkersResponseB\x86\x01\n" +
+	"\vListWorkers\x12 .raftsched.v1.ListWorkersRequest\x1a!.raftsched.v1.ListWorkersResponse\x12a\n" +
+	"\x10ListHandlerStats\x12%.raftsched.v1.ListHandlerStatsRequest\x1a&.raftsched.v1.ListHandlerStatsResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"QueueProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -1479,77 +2250,109 @@ func file_raftsched_v1_queue_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_queue_proto_rawDescData
 }
 
-var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_raftsched_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_raftsched_v1_queue_proto_goTypes = []any{
-	(*QueueStatus)(nil),             // 0: raftsched.v1.QueueStatus
-	(*QueueRates)(nil),              // 1: raftsched.v1.QueueRates
-	(*QueuePause)(nil),              // 2: raftsched.v1.QueuePause
-	(*ListQueuesRequest)(nil),       // 3: raftsched.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 4: raftsched.v1.ListQueuesResponse
-	(*GetQueueRequest)(nil),         // 5: raftsched.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),        // 6: raftsched.v1.GetQueueResponse
-	(*GetQueueHistoryRequest)(nil),  // 7: raftsched.v1.GetQueueHistoryRequest
-	(*GetQueueHistoryResponse)(nil), // 8: raftsched.v1.GetQueueHistoryResponse
-	(*QueueHistoryStep)(nil),        // 9: raftsched.v1.QueueHistoryStep
-	(*GetQueueOutlookRequest)(nil),  // 10: raftsched.v1.GetQueueOutlookRequest
-	(*GetQueueOutlookResponse)(nil), // 11: raftsched.v1.GetQueueOutlookResponse
-	(*GetDemandRequest)(nil),        // 12: raftsched.v1.GetDemandRequest
-	(*GetDemandResponse)(nil),       // 13: raftsched.v1.GetDemandResponse
-	(*PauseQueueRequest)(nil),       // 14: raftsched.v1.PauseQueueRequest
-	(*PauseQueueResponse)(nil),      // 15: raftsched.v1.PauseQueueResponse
-	(*ResumeQueueRequest)(nil),      // 16: raftsched.v1.ResumeQueueRequest
-	(*ResumeQueueResponse)(nil),     // 17: raftsched.v1.ResumeQueueResponse
-	(*ListWorkersRequest)(nil),      // 18: raftsched.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),     // 19: raftsched.v1.ListWorkersResponse
-	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
-	(*ReadOptions)(nil),             // 22: raftsched.v1.ReadOptions
-	(*Worker)(nil),                  // 23: raftsched.v1.Worker
+	(HandlerOrder)(0),                // 0: raftsched.v1.HandlerOrder
+	(*QueueStatus)(nil),              // 1: raftsched.v1.QueueStatus
+	(*QueueRates)(nil),               // 2: raftsched.v1.QueueRates
+	(*QueuePause)(nil),               // 3: raftsched.v1.QueuePause
+	(*ListQueuesRequest)(nil),        // 4: raftsched.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),       // 5: raftsched.v1.ListQueuesResponse
+	(*GetQueueRequest)(nil),          // 6: raftsched.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),         // 7: raftsched.v1.GetQueueResponse
+	(*GetQueueHistoryRequest)(nil),   // 8: raftsched.v1.GetQueueHistoryRequest
+	(*GetQueueHistoryResponse)(nil),  // 9: raftsched.v1.GetQueueHistoryResponse
+	(*QueueHistoryStep)(nil),         // 10: raftsched.v1.QueueHistoryStep
+	(*GetQueueOutlookRequest)(nil),   // 11: raftsched.v1.GetQueueOutlookRequest
+	(*GetQueueOutlookResponse)(nil),  // 12: raftsched.v1.GetQueueOutlookResponse
+	(*GetDemandRequest)(nil),         // 13: raftsched.v1.GetDemandRequest
+	(*GetDemandResponse)(nil),        // 14: raftsched.v1.GetDemandResponse
+	(*PauseQueueRequest)(nil),        // 15: raftsched.v1.PauseQueueRequest
+	(*PauseQueueResponse)(nil),       // 16: raftsched.v1.PauseQueueResponse
+	(*ResumeQueueRequest)(nil),       // 17: raftsched.v1.ResumeQueueRequest
+	(*ResumeQueueResponse)(nil),      // 18: raftsched.v1.ResumeQueueResponse
+	(*ListWorkersRequest)(nil),       // 19: raftsched.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),      // 20: raftsched.v1.ListWorkersResponse
+	(*ListHandlerStatsRequest)(nil),  // 21: raftsched.v1.ListHandlerStatsRequest
+	(*ListHandlerStatsResponse)(nil), // 22: raftsched.v1.ListHandlerStatsResponse
+	(*HandlerPeriods)(nil),           // 23: raftsched.v1.HandlerPeriods
+	(*HandlerStats)(nil),             // 24: raftsched.v1.HandlerStats
+	(*HandlerFigures)(nil),           // 25: raftsched.v1.HandlerFigures
+	(*Slowdown)(nil),                 // 26: raftsched.v1.Slowdown
+	(*HandlerSteps)(nil),             // 27: raftsched.v1.HandlerSteps
+	(*durationpb.Duration)(nil),      // 28: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),    // 29: google.protobuf.Timestamp
+	(*ReadOptions)(nil),              // 30: raftsched.v1.ReadOptions
+	(*Worker)(nil),                   // 31: raftsched.v1.Worker
 }
 var file_raftsched_v1_queue_proto_depIdxs = []int32{
-	20, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
-	1,  // 1: raftsched.v1.QueueStatus.rates:type_name -> raftsched.v1.QueueRates
-	2,  // 2: raftsched.v1.QueueStatus.pause:type_name -> raftsched.v1.QueuePause
-	21, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
-	22, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 5: raftsched.v1.ListQueuesResponse.queues:type_name -> raftsched.v1.QueueStatus
-	22, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 7: raftsched.v1.GetQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	22, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 9: raftsched.v1.GetQueueHistoryResponse.steps:type_name -> raftsched.v1.QueueHistoryStep
-	20, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
-	21, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
-	20, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
-	20, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
-	20, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
-	20, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
-	22, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
-	22, // 17: raftsched.v1.GetDemandRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 18: raftsched.v1.PauseQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	0,  // 19: raftsched.v1.ResumeQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	22, // 20: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
-	23, // 21: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
-	3,  // 22: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
-	5,  // 23: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
-	7,  // 24: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
-	10, // 25: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
-	12, // 26: raftsched.v1.QueueService.GetDemand:input_type -> raftsched.v1.GetDemandRequest
-	14, // 27: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
-	16, // 28: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
-	18, // 29: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
-	4,  // 30: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
-	6,  // 31: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
-	8,  // 32: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
-	11, // 33: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
-	13, // 34: raftsched.v1.QueueService.GetDemand:output_type -> raftsched.v1.GetDemandResponse
-	15, // 35: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
-	17, // 36: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
-	19, // 37: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
-	30, // [30:38] is the sub-list for method output_type
-	22, // [22:30] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	28, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
+	2,  // 1: raftsched.v1.QueueStatus.rates:type_name -> raftsched.v1.QueueRates
+	3,  // 2: raftsched.v1.QueueStatus.pause:type_name -> raftsched.v1.QueuePause
+	29, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
+	30, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
+	1,  // 5: raftsched.v1.ListQueuesResponse.queues:type_name -> raftsched.v1.QueueStatus
+	30, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
+	1,  // 7: raftsched.v1.GetQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
+	30, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
+	10, // 9: raftsched.v1.GetQueueHistoryResponse.steps:type_name -> raftsched.v1.QueueHistoryStep
+	28, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
+	29, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
+	28, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
+	28, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
+	28, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
+	28, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
+	30, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
+	30, // 17: raftsched.v1.GetDemandRequest.read:type_name -> raftsched.v1.ReadOptions
+	1,  // 18: raftsched.v1.PauseQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
+	1,  // 19: raftsched.v1.ResumeQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
+	30, // 20: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
+	31, // 21: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
+	30, // 22: raftsched.v1.ListHandlerStatsRequest.read:type_name -> raftsched.v1.ReadOptions
+	0,  // 23: raftsched.v1.ListHandlerStatsRequest.order:type_name -> raftsched.v1.HandlerOrder
+	28, // 24: raftsched.v1.ListHandlerStatsRequest.period:type_name -> google.protobuf.Duration
+	24, // 25: raftsched.v1.ListHandlerStatsResponse.handlers:type_name -> raftsched.v1.HandlerStats
+	23, // 26: raftsched.v1.ListHandlerStatsResponse.periods:type_name -> raftsched.v1.HandlerPeriods
+	28, // 27: raftsched.v1.HandlerPeriods.period:type_name -> google.protobuf.Duration
+	29, // 28: raftsched.v1.HandlerPeriods.before_time:type_name -> google.protobuf.Timestamp
+	29, // 29: raftsched.v1.HandlerPeriods.start_time:type_name -> google.protobuf.Timestamp
+	29, // 30: raftsched.v1.HandlerPeriods.end_time:type_name -> google.protobuf.Timestamp
+	29, // 31: raftsched.v1.HandlerPeriods.step_times:type_name -> google.protobuf.Timestamp
+	25, // 32: raftsched.v1.HandlerStats.current:type_name -> raftsched.v1.HandlerFigures
+	25, // 33: raftsched.v1.HandlerStats.before:type_name -> raftsched.v1.HandlerFigures
+	26, // 34: raftsched.v1.HandlerStats.slowdown:type_name -> raftsched.v1.Slowdown
+	27, // 35: raftsched.v1.HandlerStats.steps:type_name -> raftsched.v1.HandlerSteps
+	28, // 36: raftsched.v1.HandlerFigures.mean_wait:type_name -> google.protobuf.Duration
+	28, // 37: raftsched.v1.HandlerFigures.median:type_name -> google.protobuf.Duration
+	28, // 38: raftsched.v1.HandlerFigures.p95:type_name -> google.protobuf.Duration
+	28, // 39: raftsched.v1.HandlerFigures.slot_time:type_name -> google.protobuf.Duration
+	29, // 40: raftsched.v1.Slowdown.start_time:type_name -> google.protobuf.Timestamp
+	28, // 41: raftsched.v1.Slowdown.median:type_name -> google.protobuf.Duration
+	28, // 42: raftsched.v1.Slowdown.earlier_median:type_name -> google.protobuf.Duration
+	4,  // 43: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
+	6,  // 44: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
+	8,  // 45: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
+	11, // 46: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
+	13, // 47: raftsched.v1.QueueService.GetDemand:input_type -> raftsched.v1.GetDemandRequest
+	15, // 48: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
+	17, // 49: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
+	19, // 50: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
+	21, // 51: raftsched.v1.QueueService.ListHandlerStats:input_type -> raftsched.v1.ListHandlerStatsRequest
+	5,  // 52: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
+	7,  // 53: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
+	9,  // 54: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
+	12, // 55: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
+	14, // 56: raftsched.v1.QueueService.GetDemand:output_type -> raftsched.v1.GetDemandResponse
+	16, // 57: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
+	18, // 58: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
+	20, // 59: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
+	22, // 60: raftsched.v1.QueueService.ListHandlerStats:output_type -> raftsched.v1.ListHandlerStatsResponse
+	52, // [52:61] is the sub-list for method output_type
+	43, // [43:52] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_queue_proto_init() }
@@ -1567,13 +2370,14 @@ func file_raftsched_v1_queue_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_queue_proto_rawDesc), len(file_raftsched_v1_queue_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   20,
+			NumEnums:      1,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_raftsched_v1_queue_proto_goTypes,
 		DependencyIndexes: file_raftsched_v1_queue_proto_depIdxs,
+		EnumInfos:         file_raftsched_v1_queue_proto_enumTypes,
 		MessageInfos:      file_raftsched_v1_queue_proto_msgTypes,
 	}.Build()
 	File_raftsched_v1_queue_proto = out.File

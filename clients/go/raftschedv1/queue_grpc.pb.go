@@ -19,14 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	QueueService_ListQueues_FullMethodName      = "/raftsched.v1.QueueService/ListQueues"
-	QueueService_GetQueue_FullMethodName        = "/raftsched.v1.QueueService/GetQueue"
-	QueueService_GetQueueHistory_FullMethodName = "/raftsched.v1.QueueService/GetQueueHistory"
-	QueueService_GetQueueOutlook_FullMethodName = "/raftsched.v1.QueueService/GetQueueOutlook"
-	QueueService_GetDemand_FullMethodName       = "/raftsched.v1.QueueService/GetDemand"
-	QueueService_PauseQueue_FullMethodName      = "/raftsched.v1.QueueService/PauseQueue"
-	QueueService_ResumeQueue_FullMethodName     = "/raftsched.v1.QueueService/ResumeQueue"
-	QueueService_ListWorkers_FullMethodName     = "/raftsched.v1.QueueService/ListWorkers"
+	QueueService_ListQueues_FullMethodName       = "/raftsched.v1.QueueService/ListQueues"
+	QueueService_GetQueue_FullMethodName         = "/raftsched.v1.QueueService/GetQueue"
+	QueueService_GetQueueHistory_FullMethodName  = "/raftsched.v1.QueueService/GetQueueHistory"
+	QueueService_GetQueueOutlook_FullMethodName  = "/raftsched.v1.QueueService/GetQueueOutlook"
+	QueueService_GetDemand_FullMethodName        = "/raftsched.v1.QueueService/GetDemand"
+	QueueService_PauseQueue_FullMethodName       = "/raftsched.v1.QueueService/PauseQueue"
+	QueueService_ResumeQueue_FullMethodName      = "/raftsched.v1.QueueService/ResumeQueue"
+	QueueService_ListWorkers_FullMethodName      = "/raftsched.v1.QueueService/ListWorkers"
+	QueueService_ListHandlerStats_FullMethodName = "/raftsched.v1.QueueService/ListHandlerStats"
 )
 
 // QueueServiceClient is the client API for QueueService service.
@@ -55,6 +56,10 @@ type QueueServiceClient interface {
 	ResumeQueue(ctx context.Context, in *ResumeQueueRequest, opts ...grpc.CallOption) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(ctx context.Context, in *ListWorkersRequest, opts ...grpc.CallOption) (*ListWorkersResponse, error)
+	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be half a minute
+	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+	ListHandlerStats(ctx context.Context, in *ListHandlerStatsRequest, opts ...grpc.CallOption) (*ListHandlerStatsResponse, error)
 }
 
 type queueServiceClient struct {
@@ -145,6 +150,16 @@ func (c *queueServiceClient) ListWorkers(ctx context.Context, in *ListWorkersReq
 	return out, nil
 }
 
+func (c *queueServiceClient) ListHandlerStats(ctx context.Context, in *ListHandlerStatsRequest, opts ...grpc.CallOption) (*ListHandlerStatsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListHandlerStatsResponse)
+	err := c.cc.Invoke(ctx, QueueService_ListHandlerStats_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // QueueServiceServer is the server API for QueueService service.
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
@@ -171,6 +186,10 @@ type QueueServiceServer interface {
 	ResumeQueue(context.Context, *ResumeQueueRequest) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error)
+	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be half a minute
+	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+	ListHandlerStats(context.Context, *ListHandlerStatsRequest) (*ListHandlerStatsResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
 }
 
@@ -204,6 +223,9 @@ func (UnimplementedQueueServiceServer) ResumeQueue(context.Context, *ResumeQueue
 }
 func (UnimplementedQueueServiceServer) ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListWorkers not implemented")
+}
+func (UnimplementedQueueServiceServer) ListHandlerStats(context.Context, *ListHandlerStatsRequest) (*ListHandlerStatsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHandlerStats not implemented")
 }
 func (UnimplementedQueueServiceServer) mustEmbedUnimplementedQueueServiceServer() {}
 func (UnimplementedQueueServiceServer) testEmbeddedByValue()                      {}
@@ -370,6 +392,24 @@ func _QueueService_ListWorkers_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _QueueService_ListHandlerStats_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListHandlerStatsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).ListHandlerStats(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_ListHandlerStats_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).ListHandlerStats(ctx, req.(*ListHandlerStatsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // QueueService_ServiceDesc is the grpc.ServiceDesc for QueueService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -408,6 +448,10 @@ var QueueService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListWorkers",
 			Handler:    _QueueService_ListWorkers_Handler,
+		},
+		{
+			MethodName: "ListHandlerStats",
+			Handler:    _QueueService_ListHandlerStats_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

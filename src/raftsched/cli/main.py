@@ -109,6 +109,7 @@ main.add_section(
     "Investigate",
     ["why_command:why"],
     ["executions.failures_command:failures"],
+    ["queues.tasks_command:tasks"],
     ["hosts.command:hosts"],
     [
         "executions.commands:execution",

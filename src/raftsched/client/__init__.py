@@ -133,6 +133,15 @@ from raftsched.client.forecasts import (
     ScheduleMarkKind,
     SchedulePreview,
 )
+from raftsched.client.handler_stats import (
+    HandlerFigures,
+    HandlerOrder,
+    HandlerPeriods,
+    HandlerReport,
+    HandlerStats,
+    HandlerSteps,
+    Slowdown,
+)
 from raftsched.client.health import ClusterHealth, DiskForecast, HealthProblem, HealthProblemKind, Storage, Verdict
 from raftsched.client.input_warnings import InputWarning
 from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
@@ -306,6 +315,12 @@ __all__ = [
     "Grant",
     "GrantKind",
     "GrantNotFound",
+    "HandlerFigures",
+    "HandlerOrder",
+    "HandlerPeriods",
+    "HandlerReport",
+    "HandlerStats",
+    "HandlerSteps",
     "HandlersStuck",
     "HealthProblem",
     "HealthProblemKind",
@@ -407,6 +422,7 @@ __all__ = [
     "SignalConflict",
     "SkipReason",
     "SkippedOccurrence",
+    "Slowdown",
     "Snooze",
     "StepFailed",
     "StopReason",

@@ -172,6 +172,7 @@ class SyncClient:
     queues = _iterating(Client.queues)
     get_queue = _blocking(Client.get_queue)
     queue_history = _blocking(Client.queue_history)
+    handler_stats = _blocking(Client.handler_stats)
     demand = _blocking(Client.demand)
     queue_outlook = _blocking(Client.queue_outlook)
     pause_queue = _blocking(Client.pause_queue)

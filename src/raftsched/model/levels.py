@@ -179,6 +179,7 @@ STOPPING_HANDLERS = 6  # A cancelled or timed-out handler keeps its place in all
 DEFERRED_OVERLAP = 6  # Under an overlap policy, replays run in turn, and every start waits for stopping handlers.
 
 FAILURES_BY_TASK = 6  # A failure group has one task, and its pattern omits quoted strings, paths and host names.
+HANDLER_HISTORY = 6  # The outcomes, waits and run times of each handler are stored by time.
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 

@@ -460,8 +460,8 @@ class Engine:
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
             # This entry has commands of an earlier process of this node, so it is being replayed. Applying it has
             # measured the wait and run times of its executions again, which that process may already have proposed for
-            # the queues' history. The measurements are discarded, so that they are not counted twice.
-            self.machine.job_metrics.timings.take()
+            # the history. The measurements are discarded, so that they are not counted twice.
+            self.machine.job_metrics.timings.clear()
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)
         for relayed in effects.cancels_relayed:

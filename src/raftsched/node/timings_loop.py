@@ -1,6 +1,7 @@
 """The background loop that proposes the wait times and run times of executions, as this node has measured them.
 
 The state machine adds them to each queue's replicated history, a time series for charts, which needs cluster level 3.
+From level 6 on, each handler has a history too.
 """
 
 from itertools import count
@@ -8,14 +9,20 @@ from itertools import count
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.commands.record_timings import MAX_QUEUES
+from raftsched.state.commands.record_timings import MAX_HANDLERS, MAX_QUEUES
 from raftsched.state.machine import Machine
+from raftsched.store.queues.history_rows import bucket_of
 
 # The interval between proposals. The engine is polled at least once a second anyway, so this loop adds no wake-ups.
 EVERY_S = 5.0
+# While more handlers have measurements than fit into a command, further commands follow at this interval. That bounds
+# the log traffic and the work of the replicas, however many handlers there are.
+BACKLOG_EVERY_S = 1.0
 # The timeout outlasts an election. After it the times are dropped. The history's counts of executions stay correct,
 # because the state machine keeps those itself.
 _TIMEOUT_S = 60.0
+# Merging a handler's cells into its row costs about as much as this many operations.
+_OPS_PER_HANDLER = 10
 
 
 class TimingsLoop:
@@ -30,25 +37,35 @@ class TimingsLoop:
         self._timings = machine.job_metrics.timings
         self._submit = submit
         self._batches = count(first_batch)
-        self._not_before_s = 0.0
+        # The earliest times of the next proposals for queues, and for handlers.
+        self._queues_s = self._handlers_s = 0.0
 
     def poll(self, now_s: float, *, is_draining: bool) -> None:
         """Proposes the new measurements if the interval has passed, or at once during a graceful stop."""
-        if not self._timings or (now_s < self._not_before_s and not is_draining):
+        if not self._timings or (now_s < self._handlers_s and not is_draining):
             return
-        self._not_before_s = now_s + EVERY_S
-        buckets = self._timings.take()
-        if self._machine.level < levels.QUEUE_HISTORY:
-            return
-        for bucket_ms, by_queue in buckets.items():
+        records = []
+        if now_s >= self._queues_s or is_draining:
+            self._queues_s = now_s + EVERY_S
+            records = self._take_queues()
+        level, now_ms = self._machine.level, self._machine.now_ms
+        if level < levels.HANDLER_HISTORY:
+            self._timings.clear()
+        elif self._timings.handlers:
+            records = records or [command_pb2.RecordTimings(bucket_ms=bucket_of(now_ms))]
+            records[-1].by_handler.extend(self._timings.handlers.take(MAX_HANDLERS, now_ms))
+        self._handlers_s = now_s + BACKLOG_EVERY_S if self._timings.handlers else self._queues_s
+        for record in records if level >= levels.QUEUE_HISTORY else ():
+            record.batch = next(self._batches)
+            ops = len(record.queues) + _OPS_PER_HANDLER * len(record.by_handler)
+            self._submit(command_pb2.Command(record_timings=record), ops, lambda _result: None, timeout_s=_TIMEOUT_S)
+
+    def _take_queues(self) -> list[command_pb2.RecordTimings]:
+        records = []
+        for bucket_ms, by_queue in self._timings.take().items():
             names = list(by_queue)
             for start in range(0, len(names), MAX_QUEUES):
                 queues = names[start : start + MAX_QUEUES]
-                record = command_pb2.RecordTimings(
-                    batch=next(self._batches),
-                    bucket_ms=bucket_ms,
-                    queues=queues,
-                    figures=[by_queue[name].pack() for name in queues],
-                )
-                command = command_pb2.Command(record_timings=record)
-                self._submit(command, len(queues), lambda _result: None, timeout_s=_TIMEOUT_S)
+                figures = [by_queue[name].pack() for name in queues]
+                records.append(command_pb2.RecordTimings(bucket_ms=bucket_ms, queues=queues, figures=figures))
+        return records

@@ -150,6 +150,7 @@ class Tables:
     losses: lmdb._Database
     tombstones: lmdb._Database
     generated_ids: lmdb._Database
+    handler_history: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -10,14 +10,13 @@ def table_bytes(view: View, *tables: Table) -> int:
 
 
 def part_bytes(view: View) -> dict[Part, int]:
-    """Returns the size of each part, in order. Events, queue history and tombstones are bounded, and in none."""
+    """Returns the size of each part, in order. Events, statistics and tombstones are bounded, and in none."""
     tables = view.tables
     others = {
         Part.REQUEST_IDS: table_bytes(view, tables.idempotency, tables.generated_ids),
         Part.DEDUP_KEYS: table_bytes(view, tables.dedup),
         Part.AUDIT: table_bytes(view, tables.audit, tables.audit_creates, tables.audit_links),
     }
-    rest = (
-        view.used_bytes - sum(others.values()) - table_bytes(view, tables.feed, tables.queue_history, tables.tombstones)
-    )
+    bounded = table_bytes(view, tables.feed, tables.queue_history, tables.handler_history, tables.tombstones)
+    rest = view.used_bytes - sum(others.values()) - bounded
     return {Part.JOBS: rest} | others

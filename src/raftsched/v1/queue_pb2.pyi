@@ -3,11 +3,33 @@ from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import cluster_pb2 as _cluster_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class HandlerOrder(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    HANDLER_ORDER_UNSPECIFIED: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_SLOWDOWN: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_SLOT_TIME: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_RATE: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_FAILURES: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_WAIT: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_MEDIAN: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_P95: _ClassVar[HandlerOrder]
+    HANDLER_ORDER_NAME: _ClassVar[HandlerOrder]
+HANDLER_ORDER_UNSPECIFIED: HandlerOrder
+HANDLER_ORDER_SLOWDOWN: HandlerOrder
+HANDLER_ORDER_SLOT_TIME: HandlerOrder
+HANDLER_ORDER_RATE: HandlerOrder
+HANDLER_ORDER_FAILURES: HandlerOrder
+HANDLER_ORDER_WAIT: HandlerOrder
+HANDLER_ORDER_MEDIAN: HandlerOrder
+HANDLER_ORDER_P95: HandlerOrder
+HANDLER_ORDER_NAME: HandlerOrder
 
 class QueueStatus(_message.Message):
     __slots__ = ("name", "ready", "running", "workers", "oldest_ready_age", "rates", "pause")
@@ -228,3 +250,119 @@ class ListWorkersResponse(_message.Message):
     index: int
     total: int
     def __init__(self, workers: _Optional[_Iterable[_Union[_cluster_pb2.Worker, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
+
+class ListHandlerStatsRequest(_message.Message):
+    __slots__ = ("page_size", "page_token", "read", "namespace", "handler", "text", "order", "period")
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    ORDER_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_FIELD_NUMBER: _ClassVar[int]
+    page_size: int
+    page_token: str
+    read: _job_pb2.ReadOptions
+    namespace: str
+    handler: str
+    text: str
+    order: HandlerOrder
+    period: _duration_pb2.Duration
+    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., text: _Optional[str] = ..., order: _Optional[_Union[HandlerOrder, str]] = ..., period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class ListHandlerStatsResponse(_message.Message):
+    __slots__ = ("handlers", "next_page_token", "index", "periods", "total", "slower")
+    HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    PERIODS_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    SLOWER_FIELD_NUMBER: _ClassVar[int]
+    handlers: _containers.RepeatedCompositeFieldContainer[HandlerStats]
+    next_page_token: str
+    index: int
+    periods: HandlerPeriods
+    total: int
+    slower: int
+    def __init__(self, handlers: _Optional[_Iterable[_Union[HandlerStats, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., periods: _Optional[_Union[HandlerPeriods, _Mapping]] = ..., total: _Optional[int] = ..., slower: _Optional[int] = ...) -> None: ...
+
+class HandlerPeriods(_message.Message):
+    __slots__ = ("period", "before_time", "start_time", "end_time", "step_times")
+    PERIOD_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_TIME_FIELD_NUMBER: _ClassVar[int]
+    START_TIME_FIELD_NUMBER: _ClassVar[int]
+    END_TIME_FIELD_NUMBER: _ClassVar[int]
+    STEP_TIMES_FIELD_NUMBER: _ClassVar[int]
+    period: _duration_pb2.Duration
+    before_time: _timestamp_pb2.Timestamp
+    start_time: _timestamp_pb2.Timestamp
+    end_time: _timestamp_pb2.Timestamp
+    step_times: _containers.RepeatedCompositeFieldContainer[_timestamp_pb2.Timestamp]
+    def __init__(self, period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., before_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., step_times: _Optional[_Iterable[_Union[_timestamp_pb2.Timestamp, _Mapping]]] = ...) -> None: ...
+
+class HandlerStats(_message.Message):
+    __slots__ = ("namespace", "handler", "current", "before", "slowdown", "steps")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
+    SLOWDOWN_FIELD_NUMBER: _ClassVar[int]
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    handler: str
+    current: HandlerFigures
+    before: HandlerFigures
+    slowdown: Slowdown
+    steps: HandlerSteps
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., current: _Optional[_Union[HandlerFigures, _Mapping]] = ..., before: _Optional[_Union[HandlerFigures, _Mapping]] = ..., slowdown: _Optional[_Union[Slowdown, _Mapping]] = ..., steps: _Optional[_Union[HandlerSteps, _Mapping]] = ...) -> None: ...
+
+class HandlerFigures(_message.Message):
+    __slots__ = ("attempts", "attempts_per_s", "failed", "mean_wait", "median", "p95", "slot_time", "slot_share")
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_PER_S_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    MEAN_WAIT_FIELD_NUMBER: _ClassVar[int]
+    MEDIAN_FIELD_NUMBER: _ClassVar[int]
+    P95_FIELD_NUMBER: _ClassVar[int]
+    SLOT_TIME_FIELD_NUMBER: _ClassVar[int]
+    SLOT_SHARE_FIELD_NUMBER: _ClassVar[int]
+    attempts: int
+    attempts_per_s: float
+    failed: int
+    mean_wait: _duration_pb2.Duration
+    median: _duration_pb2.Duration
+    p95: _duration_pb2.Duration
+    slot_time: _duration_pb2.Duration
+    slot_share: float
+    def __init__(self, attempts: _Optional[int] = ..., attempts_per_s: _Optional[float] = ..., failed: _Optional[int] = ..., mean_wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., p95: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., slot_time: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., slot_share: _Optional[float] = ...) -> None: ...
+
+class Slowdown(_message.Message):
+    __slots__ = ("factor", "start_time", "median", "runs", "earlier_median", "earlier_runs")
+    FACTOR_FIELD_NUMBER: _ClassVar[int]
+    START_TIME_FIELD_NUMBER: _ClassVar[int]
+    MEDIAN_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_MEDIAN_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_RUNS_FIELD_NUMBER: _ClassVar[int]
+    factor: float
+    start_time: _timestamp_pb2.Timestamp
+    median: _duration_pb2.Duration
+    runs: int
+    earlier_median: _duration_pb2.Duration
+    earlier_runs: int
+    def __init__(self, factor: _Optional[float] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., runs: _Optional[int] = ..., earlier_median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., earlier_runs: _Optional[int] = ...) -> None: ...
+
+class HandlerSteps(_message.Message):
+    __slots__ = ("attempts", "failed", "wait_ms", "median_ms", "p95_ms")
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    MEDIAN_MS_FIELD_NUMBER: _ClassVar[int]
+    P95_MS_FIELD_NUMBER: _ClassVar[int]
+    attempts: _containers.RepeatedScalarFieldContainer[float]
+    failed: _containers.RepeatedScalarFieldContainer[float]
+    wait_ms: _containers.RepeatedScalarFieldContainer[float]
+    median_ms: _containers.RepeatedScalarFieldContainer[float]
+    p95_ms: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, attempts: _Optional[_Iterable[float]] = ..., failed: _Optional[_Iterable[float]] = ..., wait_ms: _Optional[_Iterable[float]] = ..., median_ms: _Optional[_Iterable[float]] = ..., p95_ms: _Optional[_Iterable[float]] = ...) -> None: ...

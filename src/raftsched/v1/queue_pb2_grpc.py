@@ -76,6 +76,11 @@ class QueueServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.FromString,
                 _registered_method=True)
+        self.ListHandlerStats = channel.unary_unary(
+                '/raftsched.v1.QueueService/ListHandlerStats',
+                request_serializer=raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsResponse.FromString,
+                _registered_method=True)
 
 
 class QueueServiceServicer(object):
@@ -142,6 +147,15 @@ class QueueServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListHandlerStats(self, request, context):
+        """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+        some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
+        older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueueServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -184,6 +198,11 @@ def add_QueueServiceServicer_to_server(servicer, server):
                     servicer.ListWorkers,
                     request_deserializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.SerializeToString,
+            ),
+            'ListHandlerStats': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListHandlerStats,
+                    request_deserializer=raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -404,6 +423,33 @@ class QueueService(object):
             '/raftsched.v1.QueueService/ListWorkers',
             raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.SerializeToString,
             raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListHandlerStats(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.QueueService/ListHandlerStats',
+            raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsRequest.SerializeToString,
+            raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -57,6 +57,11 @@ class QueueServiceStub:
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
     ListWorkers: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+    ListHandlerStats: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]
+    """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+    some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
+    older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+    """
 
 @_typing.type_check_only
 class QueueServiceAsyncStub(QueueServiceStub):
@@ -87,6 +92,11 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
     ListWorkers: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]  # type: ignore[assignment]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+    ListHandlerStats: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]  # type: ignore[assignment]
+    """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+    some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
+    older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+    """
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
     """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
@@ -162,5 +172,16 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.ListWorkersResponse, _abc.Awaitable[_queue_pb2.ListWorkersResponse]]:
         """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+
+    @_abc_1.abstractmethod
+    def ListHandlerStats(
+        self,
+        request: _queue_pb2.ListHandlerStatsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queue_pb2.ListHandlerStatsResponse, _abc.Awaitable[_queue_pb2.ListHandlerStatsResponse]]:
+        """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
+        some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
+        older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+        """
 
 def add_QueueServiceServicer_to_server(servicer: QueueServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

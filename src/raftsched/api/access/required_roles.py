@@ -107,6 +107,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Explain": {_VIEW: "Explain"},
     "Forecast": {_VIEW: "CompareSchedules", _VIEW_CLUSTER: "GetLoad ListClockChanges"},
     "Queue": {
+        _VIEW: "ListHandlerStats",
         _VIEW_CLUSTER: "ListQueues GetQueue GetQueueHistory GetQueueOutlook GetDemand ListWorkers",
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
     },

@@ -14,6 +14,7 @@ from raftsched.api.calls.request_ids import once
 from raftsched.api.cluster.service import worker_messages
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import duration, timestamp
+from raftsched.api.queues.handler_stats import HandlerStats
 from raftsched.api.queues.pool_slots import overload_cap
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.inputs.validate import check_queue, check_text
@@ -39,6 +40,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self._gate = gate
         self._core = gate.core
         self._wall_ms = wall_ms
+        self._handler_stats = HandlerStats(gate, self._now_ms)
 
     async def ListQueues(
         self, request: queue_pb2.ListQueuesRequest, context: RpcContext
@@ -172,6 +174,11 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         paging = Paging(request, Listing.WORKERS, request.queue.encode())
         await self._gate.wait_readable(request.read, context)
         return await asyncio.to_thread(self._workers, request.queue, paging)
+
+    async def ListHandlerStats(
+        self, request: queue_pb2.ListHandlerStatsRequest, context: RpcContext
+    ) -> queue_pb2.ListHandlerStatsResponse:
+        return await self._handler_stats.page(request, context)
 
     def _workers(self, queue: str, paging: Paging) -> queue_pb2.ListWorkersResponse:
         machine = self._core.machine

@@ -45,6 +45,7 @@ class Listing(IntEnum):
     QUEUES = 24
     WORKERS = 25
     CLOCK_CHANGES = 26
+    HANDLER_STATS = 27
     BACKFILLS = 30
     WORKFLOWS = 90
     WORKFLOW_RUNS = 91

@@ -1,7 +1,9 @@
 """`raftsched job occurrences`: shows, for each scheduled time of a job, whether it ran, waits or was skipped."""
 
 from collections.abc import Iterator
+from datetime import timedelta
 from itertools import islice
+from statistics import median_low
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -11,12 +13,16 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.printing.output import duration_ms, print_json, print_table
+from raftsched.cli.printing.sparklines import sparkline
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
-from raftsched.client import Occurrence
+from raftsched.client import Execution, ExecutionState, Occurrence
+from raftsched.model.durations import format_duration
 
 _MAX_SHOWN = 100_000
+_MAX_CHARTED = 40
+_RAN_TO_END = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
 
 
 @click.command("occurrences", epilog=EXIT_CODES_HELP)
@@ -38,7 +44,7 @@ def occurrences(
     tz: ZoneInfo | None,
     limit: int,
 ) -> None:
-    """Show the outcome of each scheduled time of a job.
+    """Show the outcome and run time of each scheduled time of a job.
 
     An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first. If JOB is a name, the
     list includes earlier jobs of that name that `apply` has replaced or pruned.
@@ -66,10 +72,25 @@ def occurrences(
     else:
         empty = "retention has removed the job's runs" if found.last_execution_id else "nothing has come due yet"
     print_table(
-        ("scheduled for", "to", "count", "outcome", "execution", "started", "cause"),
+        ("scheduled for", "to", "count", "outcome", "execution", "started", "took", "cause"),
         _rows(shown),
         empty=empty,
     )
+    _print_durations([took for one in shown if one.execution and (took := _took(one.execution)) is not None])
+
+
+def _took(ran: Execution) -> timedelta | None:
+    """Returns the run time of the final attempt, or None if the execution has not finished or never ran."""
+    start = ran.start_time or ran.lease_time
+    return ran.end_time - start if start and ran.end_time and ran.state in _RAN_TO_END else None
+
+
+def _print_durations(newest_first: list[timedelta]) -> None:
+    lengths_ms = [*map(duration_ms, newest_first[:_MAX_CHARTED])]
+    if len(lengths_ms) > 1:
+        latest, usual = format_duration(lengths_ms[0]), format_duration(median_low(lengths_ms[1:]))
+        click.echo(f"\nrun times, oldest first: {sparkline(lengths_ms[::-1])}")
+        click.echo(f"the latest run took {latest}; the median of the {len(lengths_ms) - 1} before it is {usual}")
 
 
 def _rows(shown: list[Occurrence]) -> Iterator[tuple[Any, ...]]:
@@ -77,9 +98,9 @@ def _rows(shown: list[Occurrence]) -> Iterator[tuple[Any, ...]]:
         last = one.last_scheduled_for if one.count > 1 else None
         if one.execution is not None:
             ran = one.execution
-            yield one.scheduled_for, last, one.count, ran.state.lower(), ran.id, ran.start_time, ran.cause
+            yield one.scheduled_for, last, one.count, ran.state.lower(), ran.id, ran.start_time, _took(ran), ran.cause
         elif one.skipped is not None:
             reason = one.skipped.lower().replace("_", " ")
-            yield one.scheduled_for, last, one.count, f"skipped: {reason}", None, None, None
+            yield one.scheduled_for, last, one.count, f"skipped: {reason}", None, None, None, None
         else:
-            yield one.scheduled_for, last, one.count, "queued", None, None, None
+            yield one.scheduled_for, last, one.count, "queued", None, None, None, None

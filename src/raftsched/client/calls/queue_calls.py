@@ -1,13 +1,21 @@
-"""Client methods for queues and their workers."""
+"""Client methods for queues, their workers, and the statistics of handlers."""
 
 from collections.abc import AsyncIterator
+from datetime import timedelta
+from itertools import islice
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.cluster_values import WorkerStatus
+from raftsched.client.errors import InvalidField
+from raftsched.client.handler_stats import HandlerOrder, HandlerReport, HandlerStats
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, extend
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
+from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, history_values, outlook_value, queue_value
 from raftsched.v1 import queue_pb2
+
+_PAGE_SIZE_MAX = 1_000
 
 
 class QueueCalls(ClientPart):
@@ -69,3 +77,38 @@ class QueueCalls(ClientPart):
         request = build(queue_pb2.ListWorkersRequest, queue=queue, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListWorkers, request, linearizable)
         return self._items(pages, lambda page: map(convert.worker_value, page.workers))
+
+    async def handler_stats(
+        self,
+        *,
+        namespace: str = ALL_NAMESPACES,
+        handler: str = "",
+        text: str = "",
+        period: timedelta | float | None = None,
+        order: HandlerOrder = HandlerOrder.SLOWDOWN,
+        limit: int = 100,
+        linearizable: bool = False,
+    ) -> HandlerReport:
+        """Returns each handler's rate, failures, waits and run times, beside those of the day before.
+
+        `namespace` is all by default. `handler` matches a whole name, and `text` a part of one. `period` is 10 minutes,
+        1 hour or 24 hours; by default, the longest that leaves earlier history. Needs level 6 (release 0.6.0).
+        """
+        namespace = "" if namespace == ALL_NAMESPACES else namespace
+        request = build(queue_pb2.ListHandlerStatsRequest, namespace=namespace, handler=handler, text=text)
+        if not isinstance(limit, int) or limit < 1:
+            raise InvalidField("must be a whole number of at least 1", field="limit")
+        request.page_size = min(limit, _PAGE_SIZE_MAX)
+        assign(request, "order", f"HANDLER_ORDER_{member_name(HandlerOrder, order, 'order')}")
+        if period is not None:
+            set_duration(request.period, period, "period")
+        found: dict[tuple[str, str], queue_pb2.HandlerStats] = {}
+        pages = []
+        async for page in self._pages(lambda stubs: stubs.queues.ListHandlerStats, request, linearizable):
+            pages.append(page)
+            # A handler whose place changes between two pages may be on both.
+            found |= {(one.namespace, one.handler): one for one in page.handlers}
+            if len(found) >= limit:
+                break
+        handlers = tuple(from_message(HandlerStats, one) for one in islice(found.values(), limit))
+        return from_message(HandlerReport, pages[0], handlers=handlers)

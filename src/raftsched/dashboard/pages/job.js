@@ -15,6 +15,7 @@ import { comingTicks } from "../panels/coming-ticks.js";
 import { explainJob } from "../panels/explanation.js";
 import { hasQueuedRun, occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
 import { isWaiting, retryJob, unfinishedExecutions } from "../panels/retries.js";
+import { runTimes } from "../panels/run-times.js";
 import { settings } from "../panels/settings.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
@@ -56,6 +57,7 @@ export function jobPage(id) {
       columns(
         [
           childrenCard(job, job.last_execution_id),
+          runTimes(job),
           occurrenceHistory(job),
           recurs && STILL_TO_RUN.includes(job.status ?? "") && comingTicks(job),
           recurs && backfills(job),

@@ -14,6 +14,7 @@ import { causeTable, largestCauses } from "../panels/failure-causes.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
+import { slowerTasks } from "../panels/slowdowns.js";
 import { isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
@@ -39,6 +40,7 @@ export function overviewPage() {
     health(),
     status().data?.jobs === 0 && sheet(NO_JOBS),
     figures(load.data, longest[0]),
+    slowerTasks(),
     h(
       "div.pairs",
       {},
@@ -71,6 +73,7 @@ function namespaceOverview() {
         : notice("good", "No open alerts"),
     ),
     card("Failures by cause", link("All failures", "failures"), failing()),
+    slowerTasks(),
     card("Running now", link("All running", "runs", { status: "running" }), running(undefined)),
     card(
       "Latest executions",

@@ -85,7 +85,7 @@ function selectedDay() {
 }
 
 /** @param {Api.Job} job */
-function occurrences({ job_id }) {
+export function occurrences({ job_id }) {
   const day = selectedDay();
   const range = day ? { start: fromWallTime(`${day}T00:00`), end: fromWallTime(`${day}T24:00`) } : {};
   return readOccurrences({ job_id, cursor: route().query.cursor, ...range });

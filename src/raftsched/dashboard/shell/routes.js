@@ -16,6 +16,7 @@ import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { queuePage } from "../pages/queue.js";
 import { queuesPage } from "../pages/queues.js";
+import { taskPage, tasksPage } from "../pages/tasks.js";
 import { workersPage } from "../pages/workers.js";
 import { workflowPage } from "../pages/workflow.js";
 import { workflowsPage } from "../pages/workflows.js";
@@ -34,6 +35,7 @@ export const SECTIONS = [
   [
     { path: "", title: "Overview", shape: "pulse", page: overviewPage },
     { path: "failures", title: "Failures", shape: "warning", page: failuresPage },
+    { path: "tasks", title: "Tasks", shape: "bars", page: tasksPage, item: taskPage },
     { path: "alerts", title: "Alerts", shape: "bell", page: alertsPage },
   ],
   [

@@ -26,6 +26,7 @@ export const ICONS = {
   bell: "M2.5 11.5L4 9V6a4 4 0 0 1 8 0v3l1.5 2.5zM7 14h2",
   server: "M2 2.5h12V7H2zM2 9h12v4.5H2zm2.5-4.2h.1m-.1 6.5h.1",
   grid: "M2.5 2.5h4v4h-4zm7 0h4v4h-4zm-7 7h4v4h-4zm7 0h4v4h-4z",
+  bars: "M3.5 13.5v-4m4.5 4v-7m4.5 7v-11",
   pen: "M2.5 13.5l1-3.5L11 2.5 13.5 5 6 12.5z",
 };
 

@@ -1256,16 +1256,30 @@ class SuppressJobs(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RecordTimings(_message.Message):
-    __slots__ = ("batch", "bucket_ms", "queues", "figures")
+    __slots__ = ("batch", "bucket_ms", "queues", "figures", "by_handler")
     BATCH_FIELD_NUMBER: _ClassVar[int]
     BUCKET_MS_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     FIGURES_FIELD_NUMBER: _ClassVar[int]
+    BY_HANDLER_FIELD_NUMBER: _ClassVar[int]
     batch: int
     bucket_ms: int
     queues: _containers.RepeatedScalarFieldContainer[str]
     figures: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, batch: _Optional[int] = ..., bucket_ms: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., figures: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    by_handler: _containers.RepeatedCompositeFieldContainer[HandlerCells]
+    def __init__(self, batch: _Optional[int] = ..., bucket_ms: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., figures: _Optional[_Iterable[bytes]] = ..., by_handler: _Optional[_Iterable[_Union[HandlerCells, _Mapping]]] = ...) -> None: ...
+
+class HandlerCells(_message.Message):
+    __slots__ = ("namespace", "handler", "base_ms", "cells")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    BASE_MS_FIELD_NUMBER: _ClassVar[int]
+    CELLS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    handler: str
+    base_ms: int
+    cells: bytes
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., base_ms: _Optional[int] = ..., cells: _Optional[bytes] = ...) -> None: ...
 
 class Declaration(_message.Message):
     __slots__ = ("kind", "namespace", "name", "owner", "version", "id", "count", "times", "has_run", "remembered", "ended", "upstream_names", "task_definition")

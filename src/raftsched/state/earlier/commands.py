@@ -137,6 +137,8 @@ def _decode(level: int, data: bytes) -> Command:
     for note in command.keep_notes.notes if level < levels.LIVE_OUTPUT else ():
         for field in ("output_head", "omitted_bytes", "output_kind"):
             note.ClearField(field)
+    if level < levels.HANDLER_HISTORY and command.record_timings.by_handler:
+        command.record_timings.ClearField("by_handler")
     if level < levels.FIRING_CREATES:
         _clear_fire_below(command)
     if level < levels.STOPPING_HANDLERS:

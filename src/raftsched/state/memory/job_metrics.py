@@ -2,13 +2,14 @@
 
 They are not replicated. No decision reads them, and a restart resets them. The node exports the counters and histograms
 as metrics. It periodically proposes the timings as a command, which adds them to each queue's replicated statistics by
-*bucket* of ten minutes (store/queues/history_rows.py).
+*bucket* of ten minutes (store/queues/history_rows.py), and to each handler's (handler_timings.py).
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
 
 from raftsched.model.meters import Meter
+from raftsched.state.memory.handler_timings import HandlerTimings
 from raftsched.store.queues.history_rows import BUCKET_MS, Figures
 
 
@@ -26,16 +27,19 @@ class _Measurements:
 
 
 class Timings:
-    """The queue waits and run durations since the last `take`. Only the core thread uses it."""
+    """The waits and run durations that have not been taken yet. Only the core thread uses it."""
 
     def __init__(self) -> None:
-        self.waits, self.durations = _Measurements(), _Measurements()
+        self.clear()
 
     def __bool__(self) -> bool:
-        return bool(self.waits.found or self.durations.found)
+        return bool(self.waits.found or self.durations.found or self.handlers)
+
+    def clear(self) -> None:
+        self.waits, self.durations, self.handlers = _Measurements(), _Measurements(), HandlerTimings()
 
     def take(self) -> dict[int, dict[str, Figures]]:
-        """Returns the figures by the start time of their bucket and by queue, and resets them."""
+        """Returns the queues' figures by the start time of their bucket and by queue, and resets them."""
         waits, durations = self.waits.found, self.durations.found
         self.waits, self.durations = _Measurements(), _Measurements()
         buckets: dict[int, dict[str, Figures]] = {}
@@ -64,5 +68,5 @@ class JobMetrics:
         # The lost leases, and in `stale_results` the results that arrived after their lease had ended, by namespace.
         self.leases_lost = Meter(most=8, names=1)
         self.stale_results = Meter(most=8, names=1)
-        # The measurements that go into the history of queues.
+        # The measurements that go into the history of queues and handlers.
         self.timings = Timings()

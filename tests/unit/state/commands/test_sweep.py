@@ -88,7 +88,7 @@ def test_neither_store_nor_memory_grows_with_names_that_come_and_go(node: Node) 
         assert not interned(node)
         assert not node.machine.ready_by_queue
         # A node's TimingsLoop takes these every few seconds.
-        node.machine.job_metrics.timings.take()
+        node.machine.job_metrics.timings.clear()
         sizes.append((len(node.table("meta")), items_in(node.machine, set())))
     assert set(sizes[6:]) <= set(sizes[:6])
 

@@ -10,6 +10,7 @@ from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedules
+from raftsched.model import levels
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.grants import is_cluster_admin, token_hash
@@ -107,13 +108,19 @@ class AnyCommand(AnyOrder):
         self.node.want(Done, command_pb2.SuppressJobs(jobs=jobs))
 
     @precondition(lambda self: self.node.machine.level > 2)
-    @rule(batch=st.integers(1, 3), steps_ago=st.sampled_from([-1, 0, 1, 200]), queue=st.sampled_from(QUEUES))
-    def record_timings(self, batch: int, steps_ago: int, queue: str) -> None:
+    @rule(
+        batch=st.integers(1, 3),
+        steps_ago=st.sampled_from([-1, 0, 1, 200]),
+        queue=st.sampled_from(QUEUES),
+        cells=st.binary(min_size=24, max_size=24) | st.just(bytes(7) + b"\1"),
+    )
+    def record_timings(self, batch: int, steps_ago: int, queue: str, cells: bytes) -> None:
         bucket_ms = history_rows.bucket_of(self.node.now_ms) - steps_ago * history_rows.BUCKET_MS
         figures = [history_rows.Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20).pack()]
-        self.node.want(
-            Done, command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_ms, queues=[queue], figures=figures)
-        )
+        command = command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_ms, queues=[queue], figures=figures)
+        if self.node.machine.level >= levels.HANDLER_HISTORY:
+            command.by_handler.add(namespace="default", handler=queue, base_ms=bucket_ms, cells=cells)
+        self.node.want(Done, command)
 
     @precondition(lambda self: self.node.machine.level > 2)
     @rule(

@@ -99,6 +99,7 @@ def _add_resources(node: Node, size: int, job: int) -> None:
             command_pb2.PauseQueue(queue=name),
             command_pb2.OpenSession(worker=name, queues=[name], ttl_ms=HOUR_MS),
             command_pb2.ClaimKey(namespace="default", key=name, execution=execution, token=block.token, keep_ms=DAY_MS),
+            _timings(node, name, batch=2 + number),
             _grant(name),
             _grant(f"{name}-2"),
         )
@@ -145,6 +146,13 @@ def _add_backlog(node: Node, size: int) -> None:
     while (due_ms := node.machine.next_due_ms(ALL_SHARDS)) is not None and due_ms <= node.now_ms:
         node.fire()
     node.tick()
+
+
+def _timings(node: Node, handler: str, batch: int) -> command_pb2.RecordTimings:
+    bucket_ms, figures = history_rows.bucket_of(node.now_ms), [history_rows.Figures(waits=1).pack()]
+    command = command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_ms, queues=[QUEUE], figures=figures)
+    command.by_handler.add(namespace="default", handler=handler, base_ms=bucket_ms, cells=keys.pack_id(1))
+    return command
 
 
 def _grant(name: str) -> grants_pb2.PutGrant:
@@ -224,6 +232,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "discard_dead_letters": dead_letters,
         "reclaim": {"executions": 2},
         "evict": {"executions": 2, "value_bytes": 1_000},
+        "record_timings": _timings(node, _NAME, batch=1),
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},
@@ -273,8 +282,6 @@ def _usual_values(node: Node, job: int, block: Leased) -> dict[str, Any]:
         "scope": limit_pb2.LIMIT_SCOPE_TENANT,
         "mode": access_pb2.ACCESS_MODE_ENFORCE,
         "fingerprint": bytes(16),
-        "bucket_ms": history_rows.bucket_of(node.now_ms),
-        "figures": [history_rows.Figures(waits=1).pack()],
     }
 
 

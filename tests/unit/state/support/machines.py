@@ -75,6 +75,7 @@ NOT_OF_JOBS = {
     "meta",
     "sessions",
     "queue_history",
+    "handler_history",
 }
 
 

@@ -49,7 +49,7 @@ MAY_REMAIN = {
     "40 bytes for each restore": "meta:id_gaps",
     "a log with a size limit": "bulk_actions",
     "windows of time, where new entries evict old ones": (
-        "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
+        "queue_history handler_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
     ),
     "a revoked token must never work again": "meta:revoked_token",
     "caches of a bounded size": "GroupWriter._cached IdCache.* Queues.latest_count Store.*shared*",

@@ -24,6 +24,7 @@ from raftsched.store.records.feed_rows import Source
 from raftsched.v1 import execution_pb2
 
 _OUTCOMES = {status: status.name.lower() for status in ExecutionState}
+_FAILURES = ("failed", "timed_out")
 
 
 def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
@@ -36,6 +37,7 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     for traits, waits_ms in _sorted_by_traits(columns, np.maximum(context.now_ms - _due_ms(fresh, columns), 0)):
         context.job_metrics.start_delays.of((traits.source.queue,), context.now_ms).observe_sorted_ms(waits_ms)
         context.job_metrics.timings.waits.observe(traits.source.queue, context.now_ms, waits_ms)
+        context.job_metrics.timings.handlers.waited(traits.source, context.now_ms, waits_ms)
 
 
 def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
@@ -135,6 +137,9 @@ def _finished(context: ApplyContext, source: Source, outcome: str, sorted_ms: li
     if known_ms := sorted_ms[start:stop]:
         context.job_metrics.durations.of(labels, context.now_ms).observe_sorted_ms(known_ms)
         context.job_metrics.timings.durations.observe(source.queue, context.now_ms, known_ms)
+    context.job_metrics.timings.handlers.ran(
+        source, context.now_ms, len(sorted_ms), known_ms, failed=outcome in _FAILURES
+    )
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:
