@@ -62,7 +62,7 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
     job = shop.job(name, handler="stock.import", retry={"max_attempts": 2, "initial_backoff": "1h"})
     run = shop.run_of(job, "FAILED")
     visitor.open(shop.url, f"runs/{run}")
-    visitor.sees("<b>row 60</b> is \\x1b[31mbroken", within=visitor.card("Attempts"))
+    visitor.sees("<b>row 60</b> is broken", within=visitor.card("Output"))
     visitor.sees("60 of 120", "50 %", "<i>importing</i>", within=visitor.card("Progress"))
     visitor.sees("Retry now")
     visitor.check_accessibility()

@@ -64,8 +64,8 @@ type ExecutionServiceClient interface {
 	// has succeeded.
 	GetResult(ctx context.Context, in *GetResultRequest, opts ...grpc.CallOption) (*GetResultResponse, error)
 	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-	// or loses the quorum. Nodes before 0.6.0 lack this call.
+	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+	// drains or loses the quorum. Nodes before 0.6.0 lack this call.
 	GetOutput(ctx context.Context, in *GetOutputRequest, opts ...grpc.CallOption) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
@@ -261,8 +261,8 @@ type ExecutionServiceServer interface {
 	// has succeeded.
 	GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error)
 	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-	// or loses the quorum. Nodes before 0.6.0 lack this call.
+	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+	// drains or loses the quorum. Nodes before 0.6.0 lack this call.
 	GetOutput(context.Context, *GetOutputRequest) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or

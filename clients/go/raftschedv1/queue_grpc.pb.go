@@ -57,7 +57,7 @@ type QueueServiceClient interface {
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(ctx context.Context, in *ListWorkersRequest, opts ...grpc.CallOption) (*ListWorkersResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
-	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be half a minute
+	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
 	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
 	ListHandlerStats(ctx context.Context, in *ListHandlerStatsRequest, opts ...grpc.CallOption) (*ListHandlerStatsResponse, error)
 }
@@ -187,7 +187,7 @@ type QueueServiceServer interface {
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
-	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be half a minute
+	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
 	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
 	ListHandlerStats(context.Context, *ListHandlerStatsRequest) (*ListHandlerStatsResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()

@@ -148,6 +148,7 @@ from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOut
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
+from raftsched.client.outputs import OutputPart
 from raftsched.client.policies import IfRunning, IfWaiting
 from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
@@ -380,6 +381,7 @@ __all__ = [
     "OtherEventLoop",
     "OutcomeUnknown",
     "Outgoing",
+    "OutputPart",
     "OverlapPolicy",
     "OverlapRefused",
     "Overloaded",

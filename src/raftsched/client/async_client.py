@@ -23,6 +23,7 @@ from raftsched.client.calls.forecast_calls import ForecastCalls
 from raftsched.client.calls.job_calls import JobCalls
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.limit_calls import LimitCalls
+from raftsched.client.calls.output_calls import OutputCalls
 from raftsched.client.calls.queue_calls import QueueCalls
 from raftsched.client.calls.search_calls import SearchCalls
 from raftsched.client.calls.waiting import WaitCalls
@@ -69,6 +70,7 @@ class Client(
     QueueCalls,
     KeyCalls,
     LimitCalls,
+    OutputCalls,
     WaitCalls,
     WorkflowCalls,
 ):

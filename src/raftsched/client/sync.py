@@ -190,6 +190,7 @@ class SyncClient:
     delete = _blocking(Client.delete)
     reschedule = _blocking(Client.reschedule)
     get_execution = _blocking(Client.get_execution)
+    output = _iterating(Client.output, is_paged=False)
     cancel_execution = _blocking(Client.cancel_execution)
     retry_execution = _blocking(Client.retry_execution)
     retry = _blocking(Client.retry)

@@ -175,8 +175,8 @@ class ExecutionServiceServicer(object):
 
     def GetOutput(self, request, context):
         """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-        or loses the quorum. Nodes before 0.6.0 lack this call.
+        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+        drains or loses the quorum. Nodes before 0.6.0 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

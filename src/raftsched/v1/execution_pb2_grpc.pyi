@@ -61,8 +61,8 @@ class ExecutionServiceStub:
     """
     GetOutput: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]
     """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-    or loses the quorum. Nodes before 0.6.0 lack this call.
+    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+    drains or loses the quorum. Nodes before 0.6.0 lack this call.
     """
     WaitForResults: _grpc.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
@@ -117,8 +117,8 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     """
     GetOutput: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]  # type: ignore[assignment]
     """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-    or loses the quorum. Nodes before 0.6.0 lack this call.
+    runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+    drains or loses the quorum. Nodes before 0.6.0 lack this call.
     """
     WaitForResults: _aio.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]  # type: ignore[assignment]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
@@ -224,8 +224,8 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.GetOutputResponse, _abc.Awaitable[_execution_pb2.GetOutputResponse]]:
         """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
-        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node drains
-        or loses the quorum. Nodes before 0.6.0 lack this call.
+        runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
+        drains or loses the quorum. Nodes before 0.6.0 lack this call.
         """
 
     @_abc_1.abstractmethod

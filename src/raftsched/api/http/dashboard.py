@@ -20,7 +20,7 @@ from raftsched.model.job_settings import SETTINGS
 DIRECTORY = Path(__file__).parents[2] / "dashboard"
 
 # Later styles override earlier ones.
-_STYLES = ("theme", "shell", "content", "controls", "charts")
+_STYLES = ("theme", "shell", "content", "controls", "charts", "log")
 _CONTENT_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 # The Content-Security-Policy. It requires Trusted Types but allows no Trusted Types policy, so the browser refuses to
 # turn any string into markup or code.

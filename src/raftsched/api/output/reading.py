@@ -25,8 +25,8 @@ from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.execution_pb2 import GetOutputRequest, GetOutputResponse
 
 MAX_WAIT_MS = 25_000
-# How long a waiting viewer stays with a silent worker before it skips to the checkpoint, and with a handler that has
-# outlived its lease before it goes on to the next attempt.
+# How long a waiting viewer stays with a silent worker before it skips to the checkpoint, and with an ended attempt
+# whose last output is missing before it goes on to the next one.
 PATIENCE_S = 5.0
 # A worker has long forgotten an attempt that ended this long ago.
 _FORGOTTEN_AFTER_MS = 60_000
@@ -110,7 +110,7 @@ class OutputReader:
             await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
 
     def _state(self, request: GetOutputRequest, watch: Watch) -> ExecutionOutput:
-        if watch.state is None or watch.state.index < self._core.machine.committed_index:
+        if watch.state is None or watch.state.applied_index < self._core.machine.committed_index:
             with self._core.store.read() as view:
                 watch.update(request.execution_id, get_outputs(view, request.execution_id))
         assert watch.state is not None
@@ -127,7 +127,7 @@ class OutputReader:
         is_last = state.is_finished or bool(request.attempt_token)
         from_end = request.from_end and not request.cursor
         if not (ahead := [one for one in attempts[-1 if from_end else 0 :] if one.token >= cursor.token]):
-            return GetOutputResponse(is_finished=is_last, index=state.index), cursor
+            return GetOutputResponse(is_finished=is_last, index=state.applied_index), cursor
         attempt = ahead[0]
         offset = cursor.offset if attempt.token == cursor.token else 0
         chunk, remark, is_done = await self._read(request, attempt, watch.live.get(attempt.token), offset, from_end)
@@ -141,7 +141,7 @@ class OutputReader:
             is_running=attempt.is_running,
             remark=_REMARKS[remark],
             is_finished=is_done and is_last and len(ahead) == 1,
-            index=state.index,
+            index=state.applied_index,
         )
         return response, _Cursor(attempt.token + 1) if is_done else _Cursor(attempt.token, chunk.end, remark)
 
@@ -157,6 +157,8 @@ class OutputReader:
                 is_late = not heard.has_ended and time.monotonic() >= live.ended_s + PATIENCE_S
                 is_over = not attempt.is_running and (heard.has_ended or not waits)
                 return heard, _Remark.NONE, is_late or (is_over and heard.end >= heard.size)
+            if heard is None and waits and _may_yet_report(attempt, live):
+                return Chunk(offset), _Remark.NONE, False
         stored, layout = self._read_stored(request.execution_id, attempt, offset, from_end)
         if not attempt.is_running:
             if stored.end < stored.size:
@@ -201,6 +203,12 @@ class OutputReader:
             if from_end:
                 return Chunk(*output_rows.read_tail(view, key, layout), layout.size), layout
             return Chunk(*output_rows.read(view, key, layout, offset, OUTPUT_CHUNK_MAX_BYTES), layout.size), layout
+
+
+def _may_yet_report(attempt: AttemptOutput, live: LiveAttempt) -> bool:
+    """Whether the final note of an attempt that has just ended may be on its way, as it is after a run timeout."""
+    has_reported = attempt.stored.is_plain if attempt.stored else attempt.has_succeeded and live.is_unsupported
+    return not (attempt.is_running or has_reported) and time.monotonic() < live.ended_s + PATIENCE_S
 
 
 def _checked_cursor(text: str) -> _Cursor:

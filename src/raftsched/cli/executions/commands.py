@@ -57,7 +57,8 @@ def execution() -> None:
 def get(connection: Connection, execution_id: int) -> None:
     """Show an execution and its latest attempts.
 
-    Each attempt is listed with its worker, times and outcome. The output of failed attempts and of shell jobs follows.
+    Each attempt is listed with its worker, times and outcome. The end of its output follows, also while it runs.
+    For more of the output, use `raftsched execution logs`.
 
     \b
     Examples:
@@ -66,9 +67,10 @@ def get(connection: Connection, execution_id: int) -> None:
     """
     with connection.client() as client:
         found = client.get_execution(execution_id, linearizable=True)
-    if connection.as_json:
-        print_json(found)
-        return
+        if connection.as_json:
+            print_json(found)
+            return
+        outputs = [(attempt.number, *_recent_output(client, found.id, attempt)) for attempt in found.attempts]
     print_facts(_facts(found))
     if found.attempts:
         print_table(
@@ -77,11 +79,23 @@ def get(connection: Connection, execution_id: int) -> None:
             empty="",
             title="\nattempts",
         )
-    for attempt in found.attempts:
-        if attempt.output:
-            click.echo(f"\noutput of attempt {attempt.number}")
+    for number, output, remark in outputs:
+        if output:
+            click.echo(f"\noutput of attempt {number}")
             # The output is indented so that a handler's lines cannot be mistaken for this command's own.
-            click.echo(textwrap.indent(escape_controls(attempt.output).removesuffix("\n"), "  "))
+            click.echo(textwrap.indent(escape_controls(output).removesuffix("\n"), "  "))
+        if remark:
+            click.echo(f"\n{escape_controls(remark)}")
+
+
+def _recent_output(client: SyncClient, execution_id: int, attempt: Attempt) -> tuple[str, str]:
+    """Returns the end of an attempt's output, and a remark if the attempt runs but its output is not live."""
+    if attempt.outcome is not AttemptOutcome.UNSPECIFIED:
+        return attempt.output, ""
+    for part in client.output(execution_id, from_end=True):
+        if part.attempt_token == attempt.token:
+            return "[earlier output truncated]\n" * bool(part.omitted_bytes) + part.text, part.remark
+    return attempt.output, ""
 
 
 @execution.command("result", epilog=EXIT_CODES_HELP)

@@ -14,7 +14,7 @@ from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.settings import setting_facts, setting_options
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
-from raftsched.cli.jobs.waiting import finish_command, wait_option
+from raftsched.cli.jobs.waiting import check_follow, finish_command, follow_option, wait_option
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, WholeNumber, enum_choice
 from raftsched.cli.printing.children import family_facts
@@ -98,6 +98,7 @@ def job() -> None:
     "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands register one job."
 )
 @wait_option
+@follow_option
 @checked_first(lambda options: job_spec("", b"", options))
 @connects
 def create(
@@ -107,6 +108,7 @@ def create(
     payload_file: Path | None,
     request_id: str | None,
     wait: bool,
+    follow: bool,
     **options: Any,
 ) -> None:
     """Register a job that runs HANDLER.
@@ -123,6 +125,7 @@ def create(
       raftsched job create shell.run --every 1h --payload '{"command": "df -h"}' --queue shell
       git rev-parse HEAD | raftsched job create builds.start --payload-file - --request-id build-42
     """
+    check_follow(connection, follow)
     spec = job_spec(handler, read_payload(payload, payload_file), options)
     warn_about_payload(handler, spec.payload)
     with connection.client() as client:
@@ -139,7 +142,7 @@ def create(
             verb = "was merged before into" if created.existed else "merged into"
         click.echo(f"{verb} job {created.id}", nl=False)
         click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
-    finish_command(connection, created, lambda waiter: waiter.job(created.id), wait=wait)
+    finish_command(connection, created, lambda waiter: waiter.job(created.id), wait=wait, prints_output=follow)
 
 
 @job.command("get", epilog=EXIT_CODES_HELP)

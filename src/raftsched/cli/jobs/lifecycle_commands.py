@@ -13,7 +13,7 @@ from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import read_payload
-from raftsched.cli.jobs.waiting import finish_command, wait_option
+from raftsched.cli.jobs.waiting import check_follow, finish_command, follow_option, wait_option
 from raftsched.cli.parsing.input_warnings import print_warnings, warn
 from raftsched.cli.parsing.names import chosen_job, job_argument, jobs_argument, shown_job
 from raftsched.cli.parsing.values import NON_EMPTY, ZONE
@@ -168,6 +168,7 @@ def reschedule(
     "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands run the job once."
 )
 @wait_option
+@follow_option
 @connects
 def trigger(
     connection: Connection,
@@ -181,6 +182,7 @@ def trigger(
     refuse_overlap: bool,
     request_id: str | None,
     wait: bool,
+    follow: bool,
 ) -> None:
     """Run a job now, in addition to its schedule.
 
@@ -190,8 +192,10 @@ def trigger(
     \b
     Examples:
       raftsched job trigger 42 --wait
+      raftsched job trigger nightly --follow
       raftsched job trigger nightly --payload '{"day": "2026-01-31"}' --refuse-overlap
     """
+    check_follow(connection, follow)
     given = read_payload(payload, payload_file) if payload is not None or payload_file is not None else None
     with connection.client(namespace) as client:
         job = shown_job(client, chosen_job(job_id, name), request_id)
@@ -209,7 +213,14 @@ def trigger(
             _warn_of_unfinished(connection, client, job, started)
     if not connection.as_json:
         click.echo(f"job {job} {_describe_trigger(started)}")
-    finish_command(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
+    finish_command(
+        connection,
+        started,
+        lambda waiter: waiter.trigger(job, started),
+        wait=wait,
+        prints_output=follow,
+        namespace=namespace,
+    )
 
 
 def _check_payload(client: SyncClient, job: int | str, payload: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Implements `--wait`: polls the work that a command has started, and turns its outcome into the exit code."""
+"""Implements `--wait` and `--follow`: polls the work that a command has started, and exits with its outcome."""
 
 import time
 from collections import Counter
@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.attempt_output import print_output
 from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
 from raftsched.cli.printing.output import print_json, to_json_value
@@ -39,6 +40,7 @@ _IN_PROGRESS = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.R
 _INTERRUPTED_ADVICE = "the work continues, so do not start it again; follow it with: raftsched execution list --watch"
 
 wait_option = click.option("--wait", is_flag=True, help="Wait until the work has finished; exit with 1 if it fails.")
+follow_option = click.option("--follow", is_flag=True, help="Like --wait, and print the run's output meanwhile.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,8 @@ class Waiter:
     Each public method blocks until then, and reports progress through `show`.
     """
 
-    def __init__(self, client: SyncClient, show: Show) -> None:
+    def __init__(self, client: SyncClient, show: Show, *, prints_output: bool = False) -> None:
+        self._prints_output = prints_output
         self._client = client
         self._show = show
         self._began_s = time.monotonic()
@@ -121,11 +124,23 @@ class Waiter:
         return Outcome(False, summary, f"raftsched workflow get {workflow} --at {to_json_value(run.scheduled_for)}")
 
     def ended(self, run: Execution, prefix: str = "") -> Execution:
+        if self._prints_output:
+            self._print_output(run)
         while run.state not in _ENDS:
             run = self._execution(run.id)
             if run.state not in _ENDS:
                 self._pause(prefix + _describe_state(run))
         return run
+
+    def _print_output(self, run: Execution) -> None:
+        while run.state not in _ENDS and not run.attempts:
+            self._pause(_describe_state(run))
+            run = self._execution(run.id)
+        try:
+            print_output(self._client.output(run.id, follow=True))
+        except ExecutionNotFound as error:
+            if not removed.has_succeeded(error):
+                raise
 
     def _outcome_of(self, runs: Sequence[Execution]) -> Outcome:
         ended = [self.ended(run, f"{done:,} of {len(runs):,} done; " if done else "") for done, run in enumerate(runs)]
@@ -139,21 +154,36 @@ class Waiter:
         time.sleep(pause_after_s(time.monotonic() - self._began_s))
 
 
+def check_follow(connection: Connection, follow: bool) -> None:
+    """Call it before the work is started."""
+    if follow and connection.as_json:
+        raise click.UsageError("--follow prints text; with --json, use --wait, or `raftsched execution logs`")
+
+
 def finish_command(
-    connection: Connection, response: Any, follow: Callable[[Waiter], Outcome], *, wait: bool, namespace: str = ""
+    connection: Connection,
+    response: Any,
+    follow: Callable[[Waiter], Outcome],
+    *,
+    wait: bool,
+    prints_output: bool = False,
+    namespace: str = "",
 ) -> None:
     """Finishes a command that has started work: prints `response` if --json is set, and implements --wait.
 
     With `wait`, `follow` blocks until the work has finished. Its outcome is printed, or added to the JSON under
-    `waited`, and a failure exits with 1.
+    `waited`, and a failure exits with 1. `prints_output` implies `wait`.
     """
-    if not wait:
+    if not (wait or prints_output):
         if connection.as_json:
             print_json(response)
         return
-    with connection.client(namespace) as client, progress(connection, "waiting") as show:
+    with (
+        connection.client(namespace) as client,
+        progress(connection, "waiting", has_status_line=not prints_output) as show,
+    ):
         try:
-            outcome = follow(Waiter(client, show))
+            outcome = follow(Waiter(client, show, prints_output=prints_output))
         except KeyboardInterrupt:
             raise Failure("the wait was interrupted", exit_code=INTERRUPTED, advice=_INTERRUPTED_ADVICE) from None
         except RaftschedError as error:

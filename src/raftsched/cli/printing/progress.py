@@ -18,13 +18,13 @@ Show = Callable[[str], None]
 
 
 @contextmanager
-def progress(connection: Connection, first: str) -> Iterator[Show]:
+def progress(connection: Connection, first: str, *, has_status_line: bool = True) -> Iterator[Show]:
     """Yields a function that shows a progress message. `first` is the initial message on a terminal.
 
     A terminal shows one status line, which is erased at the end. A pipe or file gets a new line at most every
-    LOG_EVERY_S seconds. With --json, nothing is shown.
+    LOG_EVERY_S seconds. So does a terminal without `has_status_line`. With --json, nothing is shown.
     """
-    if sys.stderr.isatty() and not connection.as_json:
+    if has_status_line and sys.stderr.isatty() and not connection.as_json:
         with Console(stderr=True).status(Text(first)) as status:
             yield lambda text: status.update(Text(escape_controls(text)))
         return

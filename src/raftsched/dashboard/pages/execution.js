@@ -1,4 +1,4 @@
-// The page of one execution: its status with an explanation, its journal, attempts, payload and result.
+// The page of one execution: its status with an explanation, its journal, output, attempts, payload and result.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
@@ -13,6 +13,7 @@ import { attempts } from "../panels/attempts.js";
 import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
 import { explainExecution } from "../panels/explanation.js";
 import { journalCard } from "../panels/journal.js";
+import { outputCard } from "../panels/output.js";
 import { progress } from "../panels/progress.js";
 import { isWaiting, retryExecution } from "../panels/retries.js";
 import { action } from "../ui/action.js";
@@ -40,6 +41,7 @@ export function executionPage(execution_id) {
       }),
       explainExecution(execution_id),
       journalCard(run),
+      outputCard(run),
       columns(
         [progress(run), !run.journal?.entries && childrenCard(run, execution_id), attempts(run)],
         [

@@ -22,7 +22,6 @@ export function attempts(run) {
   /** @param {number} timeMs */
   const x = (timeMs) => `${((timeMs - firstMs) / (lengthMs || 1)) * 100}%`;
   const lastFailure = all.findLast(({ error, outcome }) => error && outcome !== "SNOOZED");
-  const lastOutput = all.findLast(({ output }) => output);
   return card(
     "Attempts",
     `${duration(lengthMs)} from first to last`,
@@ -59,8 +58,6 @@ export function attempts(run) {
               h("summary", {}, errorLine(visible(error))),
               block(visible(error)),
             ),
-          attempt.output &&
-            h("details", { open: attempt === lastOutput }, h("summary", {}, "Output"), tail(attempt.output)),
         );
       }),
     ),
@@ -74,16 +71,6 @@ export function attempts(run) {
 function outcomeOf(attempt, run) {
   if (attempt.error_class !== "raftsched.Waiting") return attempt.outcome ?? run.status;
   return run.waiting && attempt === run.attempts.at(-1) ? executionStatus(run) : "WAITED";
-}
-
-/**
- * Shows output scrolled to its end, where the reason for a failure usually is.
- * @param {string} output
- */
-function tail(output) {
-  /** @param {HTMLElement} element */
-  const mounted = (element) => element.scrollTo(0, element.scrollHeight);
-  return h("pre", { tabindex: 0, mounted }, visible(output));
 }
 
 /**

@@ -28,7 +28,7 @@ class ExecutionOutput(NamedTuple):
     # Oldest first, and so in order of token.
     attempts: list[AttemptOutput]
     is_finished: bool
-    index: int
+    applied_index: int
 
 
 def get_outputs(view: View, execution: int) -> ExecutionOutput:
