@@ -44,10 +44,10 @@ def occurrences(
     tz: ZoneInfo | None,
     limit: int,
 ) -> None:
-    """Show the outcome and run time of each scheduled time of a job.
+    """Show the outcome of each scheduled time of a job.
 
     An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first. If JOB is a name, the
-    list includes earlier jobs of that name that `apply` has replaced or pruned.
+    list includes earlier jobs of that name that `apply` has replaced or pruned. A small chart shows the run times.
 
     \b
     Examples:

@@ -32,7 +32,7 @@ _CHART_WIDTH = 12
     type=click.Choice([*_PERIODS]),
     help="Period that ends now.  [default: 24h, or less if the history is short]",
 )
-@click.option("--sort", type=click.Choice([*_ORDERS]), default="slowdown", show_default=True, help="What comes first.")
+@click.option("--sort", type=click.Choice([*_ORDERS]), default="slowdown", show_default=True, help="Order of the rows.")
 @click.option("--limit", type=WholeNumber(1, 100_000), default=30, show_default=True, help="Maximum number of rows.")
 @connects_and_watches
 def tasks(connection: Connection, text: str, namespace: str, period: str | None, sort: str, limit: int) -> None:
