@@ -38,7 +38,7 @@ def test_the_occurrence_record_of_a_job_is_shown(cli: CommandLine) -> None:
     assert len(ran) == 2
     assert [one["scheduled_for"] for one in ran] == sorted((one["scheduled_for"] for one in ran), reverse=True)
     assert "skipped" in (table := cli.text("job", "occurrences", str(job["id"]))) or "SCHEDULE" in table
-    assert "the latest run took" in table
+    until(lambda: "the latest run took" in cli.text("job", "occurrences", str(job["id"])), "the chart of both runs")
     end = ran[0]["scheduled_for"]
     earlier = cli.document("job", "occurrences", str(job["id"]), "--end", end)
     assert [one["scheduled_for"] for one in earlier["occurrences"] if one["execution"]] == [ran[1]["scheduled_for"]]
