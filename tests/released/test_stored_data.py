@@ -62,6 +62,9 @@ def require_intact(facts: dict, cluster: MixedCluster) -> None:
 async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
     async with Client(addresses) as client, asyncio.timeout(2 * DEADLINE_S):
         assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
+        for execution in (one["execution"] for one in facts["found"]["dead letters"]):
+            if group := execution.get("failure_group"):
+                assert execution["id"] in [one.id async for one in client.find_executions(failure_group=group)]
         await _search_and_explain(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
         # The stored workflow waits for a worker of this queue.
         app = Worker(addresses, queues=["unserved", "default"])

@@ -10,8 +10,8 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import ReadOptions
 
 # The most new failures that one update reads while a call waits for it, and in the background.
-AT_ONCE = 5_000
-IN_BACKGROUND = 15_000
+AT_ONCE = 3_000
+IN_BACKGROUND = 8_000
 # After an update that costs more than this, in roughly microseconds, the table is reused for ten times as long.
 _COSTLY = 100_000
 _REUSED_S_PER_COST = 1e-5

@@ -53,9 +53,9 @@ _FILTERS = {*_NAMES, "since", "until", "failure_group", "unresolved"}
 # So many failures are read in one view.
 _BATCH = 512
 # Each update reads so many of the rows that may change, in turn.
-RECHECKED = 1_000
+_RECHECKED = 500
 # The costs, in roughly microseconds, of reading a failure and of reading a bitmap of the index.
-_FAILURE_COST = 50
+_FAILURE_COST = 100
 _BITMAP_COST = 2
 _MAX_NAMED = 10
 _MAX_UNUSED_WORKERS = 1_000
@@ -118,7 +118,7 @@ class FailureTable:
         known = self.columns["key"]
         is_kept, missing = _is_in_sorted(known, present), present[~_is_in_sorted(present, known)]
         changeable = known[is_kept & self.columns["may_change"]]
-        again = np.roll(changeable, -changeable.searchsorted(self.rechecked_until, "right"))[:RECHECKED]
+        again = np.roll(changeable, -changeable.searchsorted(self.rechecked_until, "right"))[:_RECHECKED]
         workers = dict(self.workers)
         wanted = np.sort(np.concatenate((_sample(missing, limit), again)))
         fresh = _columns([row for at in range(0, len(wanted), _BATCH) for row in _rows(read, wanted, at, workers)])
