@@ -3,7 +3,8 @@
 Invariant: each handler has one row with figures, and one index row whose key is that row's header plus the name.
 """
 
-from itertools import islice
+from collections.abc import Iterator
+from itertools import chain, islice, takewhile
 
 from raftsched.store import keys
 from raftsched.store.cursors import keys_with_prefix, seek_back
@@ -37,7 +38,7 @@ def add(writer: Writer, now_ms: int, name: bytes, base_ms: int, packed_cells: by
         cells = cells._replace(time_ms=layout.coarsened(cells.time_ms, now_ms))
     cells = layout.summed(cells)
     if not before and writer.entries(table) >= 2 * layout.MAX_HANDLERS:
-        _remove(writer, (_oldest(writer, RARE, 1) or _oldest(writer, FREQUENT, 1))[0])
+        _remove(writer, next(chain(_oldest_first(writer, RARE), _oldest_first(writer, FREQUENT))))
     is_frequent = int(cells.value[cells.field == layout.ATTEMPTS].sum()) >= _FREQUENT_ATTEMPTS
     header = (FREQUENT if is_frequent else RARE) + keys.pack_id(now_ms)
     writer.put(table, FIGURES + name, header + keys.pack_id(first_ms) + layout.pack_cells(cells, now_ms))
@@ -47,9 +48,9 @@ def add(writer: Writer, now_ms: int, name: bytes, base_ms: int, packed_cells: by
 def expire(writer: Writer, now_ms: int) -> None:
     """Removes some handlers that have been idle for KEPT_MS, and rewrites some whose time a rewind has left ahead."""
     for standing in (RARE, FREQUENT):
-        for key in _oldest(writer, standing, _MAX_EXPIRED):
-            if layout.time_in(key) <= now_ms - layout.KEPT_MS:
-                _remove(writer, key)
+        expired = takewhile(lambda key: layout.time_in(key) <= now_ms - layout.KEPT_MS, _oldest_first(writer, standing))
+        for key in [*islice(expired, _MAX_EXPIRED)]:
+            _remove(writer, key)
         for _ in range(_MAX_REWOUND):
             cursor = writer.cursor(writer.tables.handler_history)
             key = cursor.key() if seek_back(cursor, standing + keys.pack_id(keys.MAX_ID)) else b""
@@ -58,8 +59,8 @@ def expire(writer: Writer, now_ms: int) -> None:
             add(writer, now_ms, key[HEADER_BYTES:], 0, b"")
 
 
-def _oldest(writer: Writer, standing: bytes, count: int) -> list[bytes]:
-    return [*islice(keys_with_prefix(writer.cursor(writer.tables.handler_history), standing), count)]
+def _oldest_first(writer: Writer, standing: bytes) -> Iterator[bytes]:
+    return keys_with_prefix(writer.cursor(writer.tables.handler_history), standing)
 
 
 def _remove(writer: Writer, index_key: bytes) -> None:
