@@ -401,7 +401,8 @@ type Execution struct {
 	Queue        string `protobuf:"bytes,24,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The class of `error`, as the worker reported it.
 	ErrorClass string `protobuf:"bytes,25,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
-	// Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed.
+	// Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed. An execution
+	// from before level 6 keeps the id of its earlier group, which spans all tasks and still works in a filter.
 	FailureGroup string `protobuf:"bytes,26,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	// The time at which the execution became a dead letter, or else the latest of its fire, lease, start and end times.
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`

@@ -32,7 +32,7 @@ COMMENTS = {
     'raftsched.v1.Execution.job_name': "The job's name; empty if it has none.",
     'raftsched.v1.Execution.workflow_id': "For a workflow's step: the workflow, its name if it has one, and the step's name.",
     'raftsched.v1.Execution.error_class': 'The class of `error`, as the worker reported it.',
-    'raftsched.v1.Execution.failure_group': 'Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed.',
+    'raftsched.v1.Execution.failure_group': 'Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed. An execution from before level 6 keeps the id of its earlier group, which spans all tasks and still works in a filter.',
     'raftsched.v1.Execution.change_time': 'The time at which the execution became a dead letter, or else the latest of its fire, lease, start and end times.',
     'raftsched.v1.Execution.progress': 'The latest progress that any attempt has reported. Set only by GetExecution.',
     'raftsched.v1.Execution.parent': "The execution that spawned this execution's job, if any. Since 0.4.0.",

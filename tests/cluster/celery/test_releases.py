@@ -56,7 +56,8 @@ def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
         refused = shop.start_worker(waits=False)
         until(lambda: not refused.alive)
         assert refused.exit_code
-        assert ".0 or later on" in refused.tail(1_000).partition("needs raftsched 0.")[2]
+        # A new node names the level's release. Of an earlier node, the client knows only that it lacks a call.
+        assert any(f"needs raftsched {release} or later on" in refused.tail(1_000) for release in ("0.5.0", "0.6.0"))
 
         cluster.replace(2, NEW)
         cluster.replace(3, NEW)

@@ -63,7 +63,7 @@ def _replay_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, s
     if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
-    refusing = _jobs_of_unreplayable(ctx, ctx.profile(row.profile).message.namespace, record.failure.id)
+    refusing = _jobs_of_unreplayable(ctx, ctx.profile(row.profile).message.namespace, record.failure_group_id)
     if row.job in refusing:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     if refusing:

@@ -232,7 +232,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         handler=record.profile.handler,
         queue=record.profile.queue,
         error_class=record.failure.error_class if record.failure else "",
-        failure_group=record.failure.id if record.failure else "",
+        failure_group=record.failure_group_id,
         change_time=_time_field(record.change_ms),
         parent=_parent(record.parent),
         children=counts_message(record.children) if record.children else None,

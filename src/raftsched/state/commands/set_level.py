@@ -105,10 +105,15 @@ def _begin_level_2(context: ApplyContext) -> None:
         context.writer.put(context.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))
 
 
+def _note_last_execution(context: ApplyContext) -> None:
+    if last := context.state.executions:
+        context.writer.put(context.tables.meta, meta_keys.META_LAST_EXECUTION_OF_LEVEL_5, keys.pack_id(last))
+
+
 _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_2: (_begin_level_2,),
     levels.LEVEL_3: (retirements.begin_level, pause_migration.begin_level),
     levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
     levels.LEVEL_5: (journal.begin_level, outdating.begin_level, compaction.begin_level),
-    levels.LEVEL_6: (search_texts.begin_level,),
+    levels.LEVEL_6: (search_texts.begin_level, _note_last_execution),
 }

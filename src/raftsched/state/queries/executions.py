@@ -7,7 +7,7 @@ from raftsched.model.errors import NoResult, ResultRemoved
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of, parent_of
-from raftsched.state.queries.failure_groups import failure_group_of
+from raftsched.state.queries.failure_groups import failure_group_of, own_group_id
 from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
@@ -48,6 +48,8 @@ class ExecutionRecord:
     journal: execution_pb2.JournalSummary | None = None
     superseded_reason: str = ""
     job_key: str = ""
+    # Differs from `failure.id` for an execution from before level 6.
+    failure_group_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,13 +148,15 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
     # The job's row may be missing, because a deleted job is removed before its executions.
     job_row = job_table.get_definition(view, execution_row[rows.EXECUTION_JOB])
     profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+    failure = failure_group_of(view, execution, execution_row)
     return ExecutionRecord(
         execution,
         row,
         workers.get(row.session, ""),
         job_name=rows.job_name(job_row) if job_row is not None else "",
         profile=profile,
-        failure=failure_group_of(view, execution, execution_row),
+        failure=failure,
+        failure_group_id=own_group_id(view, execution, execution_row, failure) if failure else "",
         change_ms=change_ms(execution_row),
         step=step_name(view, row.job),
         parent=parent_of(view, row.job),

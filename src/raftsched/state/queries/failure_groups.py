@@ -15,6 +15,7 @@ from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.store.jobs.step_names import step_name
+from raftsched.store.meta import meta_keys
 
 # A payload may have megabytes, so its command is looked for only at its beginning, and may be cut off.
 _PAYLOAD_BYTES = 16_384
@@ -63,6 +64,14 @@ def failure_group_of(view: View, execution: int, execution_row: bytes) -> Failur
     """Returns the group of the execution's last error; None if it has never failed."""
     failure = failure_of(view, execution, execution_row)
     return failure and Grouper(view).group(execution, execution_row, failure)
+
+
+def own_group_id(view: View, execution: int, execution_row: bytes, group: FailureGroup) -> str:
+    """Returns Execution.failure_group. An execution from before level 6 keeps the id that programs have seen."""
+    last_earlier = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_EXECUTION_OF_LEVEL_5) or b"")
+    if execution <= last_earlier and (failure := failure_of(view, execution, execution_row)):
+        return earlier_group_of(failure.error_class, failure.error).id
+    return group.id
 
 
 def _command_in(payload: bytes) -> str:

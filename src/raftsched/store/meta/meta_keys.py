@@ -16,6 +16,8 @@ META_FORMAT = b"format"
 META_LEVEL_RELEASE = b"level_release"
 # The id (u64) of the last job created at level 1. It is written at the upgrade to level 2, if there is such a job.
 META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
+# Likewise, the id of the last execution created below level 6.
+META_LAST_EXECUTION_OF_LEVEL_5 = b"last_execution_of_level_5"
 # Which rows have checksums; see checksums/coverage.py. From level 6 on.
 META_CHECKSUMS = b"checksums"
 META_STATE = b"state"
