@@ -8,7 +8,7 @@ from itertools import islice
 
 from raftsched.model import levels
 from raftsched.model.size_budget import LARGE_BYTES, STAGES, Stage, StageSize
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View, level_of
@@ -38,6 +38,7 @@ _SHARED_TABLES = (
 )
 _MOST_SHARED_BYTES = 1_024
 _PAGE_BYTES = 4_096
+_RUNS_NO_MORE = (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
 class HistorySurvey:
@@ -65,8 +66,10 @@ class HistorySurvey:
             self._until, self.strata = first - 1, self.strata + 1
             # Each survey picks other ids, so that no large value stays hidden.
             execution = first + zlib.crc32(b"%d %d" % (first, self._old_until_ms)) % self._width
-            if executions.status(execution) == ExecutionState.SUCCEEDED:
+            if (status := executions.status(execution)) == ExecutionState.SUCCEEDED:
                 read_bytes += self._sample(view, executions, keys.pack_id(execution))
+            elif status in TERMINAL:
+                self._sample_unsuccessful(view, executions, keys.pack_id(execution))
             if read_bytes >= _SLICE_BYTES:
                 break
         return False
@@ -95,6 +98,19 @@ class HistorySurvey:
             large_bytes = size_bytes
         elif output_bytes >= LARGE_BYTES:
             large_bytes += output_bytes
+        self._add(view, row, job_row, size_bytes, large_bytes)
+        return read_bytes
+
+    def _sample_unsuccessful(self, view: View, executions: ExecutionReader, execution_key: bytes) -> None:
+        """Adds the long output of a dead letter or a cancelled execution. All else of it stays."""
+        if (output_bytes := output_rows.trimmable_bytes(view, execution_key)) < LARGE_BYTES:
+            return
+        (execution_row,) = executions.get_all([execution_key])
+        job_row = job_table.get(view, execution_row[rows.EXECUTION_JOB])
+        if job_row and (job_row[rows.JOB_LAST_EXECUTION] != execution_key or job_row[rows.JOB_STATE] in _RUNS_NO_MORE):
+            self._add(view, rows.ExecutionRow.unpack(execution_row), job_row, output_bytes, output_bytes)
+
+    def _add(self, view: View, row: rows.ExecutionRow, job_row: bytes, size_bytes: int, large_bytes: int) -> None:
         profile = get_profile(view, job_row[rows.JOB_PROFILE])
         is_default = not (profile.retention_age_ms or profile.retention_executions)
         is_old = max(row.leased_ms, row.ended_ms) <= self._old_until_ms
@@ -103,7 +119,6 @@ class HistorySurvey:
             size.old_bytes += part_bytes * self._width * is_old
             size.young_bytes += part_bytes * self._width * (not is_old)
             size.doubtful_bytes = max(size.doubtful_bytes, part_bytes * (self._width - 1))
-        return read_bytes
 
 
 def _is_over(executions: ExecutionReader, job_row: bytes) -> bool:

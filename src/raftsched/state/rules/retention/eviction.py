@@ -7,7 +7,7 @@ A success also stays while it shows that its job has recovered (recoveries.py).
 
 The stages for large values remove a large result, cut long output to its tail, and keep the execution. A one-off with a
 large payload goes as a whole, since a job is read, compared and triggered with its payload. So does a child with a
-large result.
+large result. These stages also cut the output of dead letters and cancelled executions, which are never removed here.
 """
 
 import numpy as np
@@ -127,6 +127,8 @@ class Eviction:
         is_newest = job_row[rows.JOB_LAST_EXECUTION] == execution_key
         if is_newest and not is_closed(job_row):
             return
+        if self._command.large_only and execution_row[rows.EXECUTION_STATUS] != ExecutionState.SUCCEEDED:
+            self._trim_unsuccessful(execution_key, execution_row)
         record_stays = removal.is_blocked(job, execution_row) or (
             is_newest and removal.survivor_before(execution_row) != keys.NO_EXECUTION
         )
@@ -162,6 +164,11 @@ class Eviction:
             removal.step_over(job, execution_key)
         if job in removal.jobs_with_waiters:
             expiry.wake(context, job, keys.unpack_id(execution_key), Awaited.OLDER)
+
+    def _trim_unsuccessful(self, execution_key: bytes, execution_row: bytes) -> None:
+        output_bytes = self._output_bytes(execution_key)
+        if output_bytes >= LARGE_BYTES and end_ms(self._context, execution_key, execution_row) <= self._old_until_ms:
+            self._count(execution_row, self._remove_large_values(execution_key, 0, output_bytes))
 
     def _remove_large_values(self, execution_key: bytes, result_bytes: int, output_bytes: int) -> int:
         """Removes the result and trims the output, each only if it is large. Returns the bytes that this frees."""

@@ -77,10 +77,11 @@ def test_only_the_newest_attempts_keep_long_output_and_all_show_8_kib(node: Node
     assert 8_000 < len(text.encode()) <= limits.OUTPUT_MAX_BYTES
 
 
-def test_the_size_budget_counts_long_output_and_cuts_it_before_it_removes_executions(node: Node) -> None:
-    token = node.run(node.open_session(), 1).token
+@pytest.mark.parametrize("succeeds", [True, False])
+def test_the_size_budget_counts_long_output_and_cuts_it_first(node: Node, succeeds: bool) -> None:
+    token = node.run(node.open_session(), 1, max_attempts=1).token
     send(node, token, OUTPUT_KIND_FINAL, LONG)
-    node.ack(token, [1])
+    (node.ack if succeeds else node.fail)(token, [1])
     node.advance(10_000)
     before, view = shown(node, token), node.machine.view()
     survey = HistorySurvey(view, stored=1, newest=1, old_until_ms=node.machine.now_ms)
