@@ -151,7 +151,7 @@ class OutputReader:
         """Returns the attempt's output from `offset` on, a remark, and whether nothing of the attempt follows."""
         waits = bool(request.wait.ToNanoseconds())
         heard = None
-        if live is not None and self._may_ask(attempt, live):
+        if live is not None and self._may_ask(attempt, live, offset):
             heard = await live.read(self._relay, offset, from_end=from_end)
             if heard is not None and heard.size:
                 is_late = not heard.has_ended and time.monotonic() >= live.ended_s + PATIENCE_S
@@ -161,7 +161,8 @@ class OutputReader:
                 return Chunk(offset), _Remark.NONE, False
         stored, layout = self._read_stored(request.execution_id, attempt, offset, from_end)
         if not attempt.is_running:
-            if stored.end < stored.size:
+            may_grow = _final_layout(attempt) and live and self._may_ask(attempt, live, stored.end)
+            if stored.end < stored.size or may_grow:
                 return stored, _Remark.NONE, False
             if layout is None:
                 return stored, _Remark.NOT_KEPT if attempt.has_succeeded and not offset else _Remark.NONE, True
@@ -177,13 +178,15 @@ class OutputReader:
             return Chunk(offset), _Remark.SILENT, False
         return stored, _Remark.SILENT, False
 
-    def _may_ask(self, attempt: AttemptOutput, live: LiveAttempt) -> bool:
+    def _may_ask(self, attempt: AttemptOutput, live: LiveAttempt, offset: int) -> bool:
         machine = self._core.machine
         if machine.level < levels.LIVE_OUTPUT or live.session not in machine.sessions:
             return False
         if attempt.is_running:
             return True
-        is_stored = attempt.stored is not None and not (attempt.stored.is_checkpoint or attempt.stored.is_plain)
+        final = _final_layout(attempt)
+        # A worker sends a final note as soon as it stops a handler, and another once that has cleaned up.
+        is_stored = final is not None and (offset < final.size or not live.may_exceed(final.size))
         return not is_stored and not 0 < attempt.ended_ms < machine.now_ms - _FORGOTTEN_AFTER_MS
 
     def _read_stored(
@@ -203,6 +206,11 @@ class OutputReader:
             if from_end:
                 return Chunk(*output_rows.read_tail(view, key, layout), layout.size), layout
             return Chunk(*output_rows.read(view, key, layout, offset, OUTPUT_CHUNK_MAX_BYTES), layout.size), layout
+
+
+def _final_layout(attempt: AttemptOutput) -> output_rows.Layout | None:
+    stored = attempt.stored
+    return None if stored is None or stored.is_checkpoint or stored.is_plain else stored
 
 
 def _may_yet_report(attempt: AttemptOutput, live: LiveAttempt) -> bool:

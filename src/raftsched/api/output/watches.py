@@ -66,6 +66,10 @@ class LiveAttempt:
     _recent: deque[Chunk] = field(default_factory=lambda: deque(maxlen=_CACHED_CHUNKS))
     _asking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
+    def may_exceed(self, size: int) -> bool:
+        """Whether, by its latest response, the worker has more than `size` bytes, or its handler may write more."""
+        return self._latest is not None and (self._latest.size > size or not self._latest.has_ended)
+
     async def read(self, relay: OutputRelay, offset: int, *, from_end: bool) -> Chunk | None:
         """Returns the output from `offset` on, or None if the worker cannot be reached."""
         async with self._asking:

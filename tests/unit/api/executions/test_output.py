@@ -103,6 +103,21 @@ async def test_a_follower_gets_each_byte_once_from_the_worker_the_store_and_the_
     assert "no output of it is kept" in (await run.parts())[-1].remark
 
 
+async def test_a_follower_gets_what_a_stopped_handler_writes_while_it_cleans_up(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reading, "PATIENCE_S", 3_600)
+    run.text = "begun\n"
+    parts = run.client.output(1, follow=True, attempt_token=run.token)
+    assert (await anext(parts)).text == run.text
+    run.note("FINAL", "begun\nstopped\n")
+    run.fail()
+    run.text, run.has_ended = "begun\nstopped\n", False
+    assert (await anext(parts)).text == "stopped\n"
+    run.text, run.has_ended = run.text + "cleanup\n", True
+    assert [part.text async for part in parts] == ["cleanup\n"]
+
+
 async def test_a_worker_that_is_old_silent_or_dead_leaves_its_checkpoint(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
