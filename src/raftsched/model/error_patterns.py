@@ -1,7 +1,8 @@
 """Reduces an error to its *pattern*: the line that states the cause, with `*` in place of every value.
 
-Values are quoted strings, paths, URLs, host names, numbers, times and ids. Two things look like values and are kept,
-because they tell causes apart: status codes, and names from the program or its schema, such as a missing column.
+Values are quoted strings, paths, URLs, host names, numbers, times and ids. Three things look like values and are kept,
+because they tell causes apart: status codes, names from the program or its schema, such as a missing column, and the
+message in a JSON body or a structured log line.
 
 The ids of failure groups follow from the pattern, so a change to these rules needs a new level. The expressions are
 ASCII-only, because the nodes' Pythons may have different Unicode tables. They repeat no group possessively,
@@ -25,14 +26,17 @@ _TRAILER = re.compile(
     r"""[ \t] | [^A-Za-z\x80-\U0010ffff]*+$
     | (?:\S+:[ ])? (?i:detail|hint|context|query|statement|note|line[ ]\d+) :[ ](?!.*(?:found|denied|such[ ]file))
     | Node\.js[ ]v\d | exit[ ]status[ ]\d+$ | rsync[ ]error: | make(?:\[\d+\])?:[ ] | Try[ ].*--help
-    | npm[ ](?:ERR!|error)[ ](?:A[ ]complete[ ]log|[ ]) | More[ ]details[ ]here:
+    | npm[ ](?:ERR!|error)[ ](?:A[ ]complete[ ]log|[ ]) | More[ ]details[ ]here: | tar:[ ](?:Exiting|Error[ ]is|Child)
     """,
     _FLAGS,
 )
 _ERROR_MESSAGE = re.compile(
-    r"(?i:error|exception|fatal|failed)\]?: | \b(?:ERROR|FATAL|CRITICAL)\b | Error[ ]\[ | ^curl:[ ]\(", _FLAGS
+    r"(?i:error|exception|fatal|failed)\]?: | \b(?:ERROR|FATAL|CRITICAL)\b | Error[ ]\[ | ^curl:[ ]\("
+    r"""| (?i: level"?[:=][ ]?"?(?:error|fatal) )""",
+    _FLAGS,
 )
 _GO_PANIC = ("panic: ", "fatal error: ")
+_GRPC_STATUS = "\tstatus = StatusCode."
 
 _CODE = r"""
     (?: (?i:status(?:[ _]?code)?|errno|error(?:[ _]?code)?|exit(?:ed[ ]with)?(?:[ ]code)?|signal|smtp
@@ -56,15 +60,19 @@ _PARTS = re.compile(
               |function|method|type|import[ ]name|\(reading|\(setting) :?[ ] ["'`] {_NAME} ["'`]
           | (?:column:?|table:) [ ] [A-Za-z_.]++ (?!\w)
           | ["'`]? {_NAME} ["'`]? (?=[ ](?:object[ ](?:has|is)|is[ ]not[ ](?:defined|a[ ]function))\b)
-          | (?:\w++\.)+ [A-Z][a-z]\w*+ (?![./-])
+          | (?:\w++\.)+ [A-Z][a-z]\w*+ (?![./-]) | StatusCode\.[A-Z_]++
           | (?i:i/o|input/output|tcp/ip|read/write) \b(?!/)
         )
+      | (?P<field> ["']? (?i:err(?:or)?(?:_?(?:code|message|description))?|message|msg|reason|detail|code|status)
+          (?:["']:[ ]?|=)
+        ) (?P<message> "(?:[^"\\]|\\.)*" | '(?:[^'\\]|\\.)*' | (?:\d{{1,3}}+|[A-Za-z_]++) (?![\w./:@-]) )
       | (?P<quoted> '\[[^\]]*+\]' | b?'(?:[^'\\]|\\.|'(?=[a-z]))*' | b?"(?:[^"\\]|\\.)*" | `[^`']*+[`']
-          | \u2018[^\u2019]*+\u2019 | \u201c[^\u201d]*+\u201d | \u00ab[^\u00bb]*+\u00bb
+          | \u2018[^\u2019]*+\u2019 | \u201c[^\u201d]*+\u201d | \u00ab[^\u00bb]*+\u00bb | ["'].{{100,}}+
         )
       | (?P<before> (?:ENOTFOUND|EAI_AGAIN|host(?:name)?:|resolve[ ]hostname|dial[ ]tcp:[ ]lookup) [ ]
           | \([\w, ]++\)=(?=\() | [A-Za-z_-]++= (?![\s"'])
         ) (?: \([^)]*+\) | [^\s,;()]*[^\s,;():] )
+      | (?:[0-9a-f]{{1,4}}+(?::[0-9a-f]{{1,4}}){{0,6}})? (?<![\])>]) :: (?:[0-9a-f]{{1,4}}\b[:.]?){{1,7}} (?<![:.])
       | [A-Za-z][\w+.-]{{0,20}}+:// [^\s"'<>]*[^\s"'<>:,.)]
       | (?:[A-Za-z]:(?=\\))? [^\s"'`()\[\]{{}}<>,;=:/\\]*+ [/\\] (?:{_IN_PATH}*(?!:){_IN_PATH})?
         (?:=[^\s"']*[^\s"':,)])?
@@ -72,8 +80,9 @@ _PARTS = re.compile(
       | [\w.+-]{{1,64}}+ @ [\w.-]++
       | {_IN_WORD}++ (?:\.{_IN_WORD}++)+
       | {_IN_WORD}++ (?=[ ]port[ ]\d | :\d{{2,5}}\b | :[ ](?i:no[ ]such[ ]file|is[ ]a[ ]directory|file[ ]exists))
-      | (?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),?[ ](?:\d+[ ])?)?
-        (?:Jan|Feb|Mar|Apr|May|Ju[nl]|Aug|Sep|Oct|Nov|Dec)(?=[ ]+\d)
+      | (?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)(?:[a-z]{{0,3}}day)?,?[ ](?:\d+[ ])?)?
+        (?:(?:Jan|Feb)(?:r?uary)?|Mar(?:ch)?|Apr(?:il)?|May|June?|July?|Aug(?:ust)?|(?:Sep|Oct|Nov|Dec)(?:t?[eo]m?ber)?)
+        (?=[ ]+\d)
       | [A-Za-z_\x80-\U0010ffff-]*+ \d {_IN_WORD}*+
       | (?i:[a-f]{{8,}}+) \b | [a-z]{{2,5}}_ (?=[a-z]*+[A-Z]) [A-Za-z]{{10,}}+
     )""",
@@ -104,6 +113,8 @@ def _telling_line(output: str) -> str:
     lines = [line.rstrip(_BLANKS).rpartition("\r")[2][:_READ_LENGTH] for line in output.split("\n")[-_READ_LINES:]]
     if panic := next((line for line in lines if line.startswith(_GO_PANIC)), ""):
         return panic
+    if lines[-1] == ">" and (status := next((line for line in lines if line.startswith(_GRPC_STATUS)), "")):
+        return status.lstrip(_BLANKS)
     # A Python exception ends its traceback, and its class need not look like an error.
     if "Traceback (most recent call last):" in lines[:-1] and lines[-2].startswith("  "):
         return lines[-1].lstrip(_BLANKS)
@@ -113,10 +124,14 @@ def _telling_line(output: str) -> str:
 
 @lru_cache(maxsize=1_024)
 def without_values(line: str) -> str:
-    return _JOINED.sub("*", _PARTS.sub(_replacement, _SPACES.sub(" ", line)))
+    return _JOINED.sub("*", _PARTS.sub(_replacement, _SPACES.sub(" ", line))).replace("[*]:*", "*")
 
 
 def _replacement(found: re.Match[str]) -> str:
+    if message := found["message"]:
+        # Each level of nesting uses up a kind of quote, so the recursion is shallow.
+        text = without_values(message[1:-1].replace('\\"', "'")) if message[0] in "\"'" else message
+        return f"{found['field']}{text}"
     # Some libraries quote the error that they wrap, as in "Client error '404 Not Found' for url".
     if found["quoted"] and (code := _CODE_IN_QUOTES.search(found["quoted"])):
         return code[0]

@@ -62,7 +62,7 @@ Key (email)=* already exists (SQLSTATE 23505)
 Get "https://shop/a": dial tcp: lookup shop on 127.0.0.53:53: no such host
 Get *: dial tcp: lookup * on *: no such host
 dial tcp [::1]:5432: i/o timeout; dial tcp redis:6379: connect: connection refused
-dial tcp [::*]:*: i/o timeout; dial tcp *: connect: connection refused
+dial tcp *: i/o timeout; dial tcp *: connect: connection refused
 open settings: no such file or directory
 open *: no such file or directory
 Cannot read properties of undefined (reading 'id')
@@ -97,6 +97,16 @@ exit status 1, output:|Error: connect ECONNREFUSED 10.0.0.1:80|    at f (net.js:
 exit status 1, output: Error: connect ECONNREFUSED *
 exit status 127, output:|/bin/sh: 1: convert: not found
 exit status 127, output: *: convert: not found
+API error: {"error": {"code": 402, "message": "card 4242 declined", "user": "ann"}}
+API error: {*: {"code": 402, "message": card * declined, *}}
+exit status 1, output:|level=error msg="upload failed" err="open \\"my notes\\": denied" user=ann|level=info msg=bye
+exit status 1, output: level=* msg=upload failed err=open *: denied user=*
+<_InactiveRpcError of RPC that terminated with:|\tstatus = StatusCode.NOT_FOUND|\tdetails = "ann"|>
+<_InactiveRpcError of RPC that terminated with: status = StatusCode.NOT_FOUND
+exit status 2, output:|tar: /a: Cannot open: Permission denied|tar: Exiting with failure status due to previous errors
+exit status 2, output: tar: *: Cannot open: Permission denied
+connect ECONNREFUSED ::1:5432, [fe80::abcd:ef]:80 in Net::HTTP on Saturday, October 2
+connect ECONNREFUSED *, * in Net::HTTP on *
 """.strip().split("\n")
 _TASK = Task("default", "mail")
 
