@@ -1,6 +1,7 @@
 """The worker of the sample web shop that the dashboard's tests show."""
 
 import asyncio
+import os
 
 from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Worker
 
@@ -18,6 +19,8 @@ async def invoice(context: Context) -> dict[str, int]:
 
 @app.handler("mail.send")
 async def send(context: Context) -> bytes:
+    if os.environ.get("DISK_IS_FULL"):
+        raise OSError(28, "No space left on device", f"/var/spool/{context.execution_id}.eml")
     if bounce := context.json().get("bounce"):
         raise ConnectionRefusedError(bounce)
     return context.payload

@@ -18,6 +18,7 @@ from raftsched.client import (
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, bulk_pb2, bulk_pb2_grpc, job_pb2
 from tests.unit.api.access.support import NOW, Teams, bearer
 from tests.unit.api.http.support import serving_http
+from tests.unit.api.queues.support import timings_loop
 from tests.unit.api.support import refused
 
 NIGHTLY = "0 2 * * *"
@@ -45,6 +46,18 @@ async def test_a_request_without_a_namespace_gets_the_callers_namespace(teams: T
         assert (await http.ok("GET /api/status", **headers))["queues"] == []
         assert (await http.send("GET /metrics", **headers)).refusal == (403, "PERMISSION_DENIED")
         assert (await http.send("GET /metrics")).refusal == (401, "UNAUTHENTICATED")
+
+
+async def test_rankings_and_their_totals_cover_only_the_callers_namespace(teams: Teams) -> None:
+    timings_loop(teams.api.core).poll(0, is_draining=False)
+    own, admin = ({"authorization": f"Bearer {one}"} for one in (await teams.token(Role.VIEWER), teams.admin_token))
+    async with serving_http(teams.api) as http:
+        for line in ("GET /api/failure-groups?ranked=true", "GET /api/handler-stats"):
+            # The admin asks first, so that the node has cached an answer about both namespaces.
+            assert len((await http.ok(line, **admin))["items"]) == 2
+            found = await http.ok(line, **own)
+            assert "bank" not in str(found)
+            assert len(found["items"]) == (found.get("total") or found["totals"]["count"]) == 1
 
 
 async def test_another_namespace_is_refused_in_an_upstream_and_inside_a_batch(teams: Teams) -> None:
