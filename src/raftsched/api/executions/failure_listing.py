@@ -125,7 +125,9 @@ class FailureListing:
     def _new_group(self, view: View, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
         record = execution_record(view, execution, execution_row, {})
         assert record.failure is not None
-        message = cause_line(failure.error).removeprefix(f"{failure.error_class}: ")[:LINE_MAX_LENGTH]
+        message = cause_line(failure.error).removeprefix(f"{failure.error_class}: ")
+        if len(message) > LINE_MAX_LENGTH:
+            message = f"{message[: LINE_MAX_LENGTH - 1]}…"
         group = FailureGroup(**record.failure._asdict(), example=execution_message(record), message=message)
         if self._request.payload_previews:
             group.example.payload_preview = contents.execution_preview(view, execution, execution_row)

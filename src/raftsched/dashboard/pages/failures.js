@@ -92,6 +92,7 @@ function noMatch() {
 function groupCard(group, where) {
   const { id, error_class, pattern, count: total, dead_letters, first_time, last_time, steps, example } = group;
   const message = latestMessage(group);
+  const like = /\p{L}/u.test(pattern) && ` like “${pattern}”`;
   const workers = failedWorkers(group);
   return h(
     "article.card",
@@ -110,7 +111,7 @@ function groupCard(group, where) {
       h("div.row", {}, groupActions(group, where)),
     ),
     message && h("pre", {}, message),
-    total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)} like “${pattern}”`),
+    total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)}`, like),
     example && argumentsLine(example),
     steps.length > 0 &&
       h(

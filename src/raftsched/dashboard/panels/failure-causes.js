@@ -54,7 +54,7 @@ export function causeTable(groups, { totals, next_cursor }) {
           ),
         "number",
       ],
-      ["Since", (group) => twoLines(ago(group.first_time), group.count > 1 && ["latest ", ago(group.last_time)])],
+      ["Since", (group) => twoLines(ago(group.first_time), group.count > 1 && ["latest\u00a0", ago(group.last_time)])],
       ["Workers", (group) => failedWorkers(group) ?? NOTHING],
       may("ReplayDeadLetters") && [
         "Actions",
@@ -89,7 +89,8 @@ export const errorClass = ({ error_class, example }) =>
 
 /** @param {Api.FailureGroup} group */
 function causeText(group) {
-  const text = group.count === 1 ? latestMessage(group) : group.pattern;
+  // A pattern without a word, such as that of a KeyError, says nothing.
+  const text = group.count > 1 && /\p{L}/u.test(group.pattern) ? group.pattern : latestMessage(group);
   return [errorClass(group), text].filter(Boolean).join(": ");
 }
 

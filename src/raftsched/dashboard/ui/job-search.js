@@ -34,7 +34,7 @@ export function jobSearch(name = "q") {
     "aria-keyshortcuts": "/",
   });
   const hasExact = level() >= ARGUMENT_LEVEL || !!route().query.argument;
-  return [hasExact && exactFilter("argument", "Exactly: order_id=4711"), part];
+  return [hasExact && exactFilter("argument", "Exactly: id=42"), part];
 }
 
 /** Returns the part of a text that the user has typed into `jobSearch`. */
