@@ -12,7 +12,7 @@ from raftsched.cli.printing.attempt_output import print_output
 from raftsched.cli.printing.escapes import escape_json_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_json, to_json_value
-from raftsched.client import OutputPart, SyncClient
+from raftsched.client import ExecutionState, OutputPart, SyncClient
 
 _follow_option = click.option(
     "--follow", "-f", is_flag=True, help="Keep printing new output, through all retries, until the execution has ended."
@@ -75,10 +75,14 @@ def _parts(client: SyncClient, execution_id: int, follow: bool, attempt: int | N
     if attempt is None:
         yield from client.output(execution_id, follow=follow)
         return
-    recorded = client.get_execution(execution_id, linearizable=True).attempts
+    execution = client.get_execution(execution_id, linearizable=True)
+    number_of = {one.token: one.number for one in execution.attempts}
+    # An attempt has no record if the cluster has stopped it, or while it has returned and waits for its children.
+    if execution.token and execution.state in (ExecutionState.CANCELLED, ExecutionState.SNOOZED):
+        number_of.setdefault(execution.token, execution.attempt)
     # After a lost lease or a snooze, several leases have the same number.
-    if not (tokens := [one.token for one in recorded if one.number == attempt]):
-        numbers = ", ".join(dict.fromkeys(str(one.number) for one in recorded)) or "none"
+    if not (tokens := [token for token, number in number_of.items() if number == attempt]):
+        numbers = ", ".join(dict.fromkeys(map(str, number_of.values()))) or "none"
         raise click.BadParameter(f"the attempts on record are: {numbers}", param_hint="--attempt")
     for token in tokens:
         yield from client.output(execution_id, follow=follow, attempt_token=token)

@@ -26,8 +26,9 @@ const lineViews = new WeakMap();
 export function outputCard(run) {
   const execution = run.execution_id ?? "";
   const all = run.attempts.map(({ number, token, outcome, output }) => ({ number, token, runs: !outcome, output }));
-  // An attempt that the cluster has stopped, for example to replace it, has no record.
-  if (run.status === "CANCELLED" && run.token && all.every(({ token }) => token !== run.token))
+  // An attempt has no record if the cluster has stopped it, or while it has returned and waits for its children.
+  const mayLackRecord = run.status === "CANCELLED" || run.status === "SNOOZED";
+  if (mayLackRecord && run.token && all.every(({ token }) => token !== run.token))
     all.push({ number: run.attempt, token: run.token, runs: false, output: "…" });
   const watched = shownLog();
   const attempt =

@@ -11,6 +11,13 @@ from raftsched.store.executions.attempt_rows import AttemptRow
 from raftsched.store.records import tombstones
 from raftsched.v1.execution_pb2 import ATTEMPT_OUTCOME_FAILED, ATTEMPT_OUTCOME_SUCCEEDED, ATTEMPT_OUTCOME_UNSPECIFIED
 
+# The newest attempt has no record if the cluster has stopped it, for example to replace it, or while its handler has
+# returned and the execution waits for its children.
+_UNRECORDED_OUTCOME: dict[int, int] = {
+    ExecutionState.CANCELLED: ATTEMPT_OUTCOME_FAILED,
+    ExecutionState.SNOOZED: ATTEMPT_OUTCOME_SUCCEEDED,
+}
+
 
 class AttemptOutput(NamedTuple):
     number: int
@@ -36,9 +43,9 @@ def get_outputs(view: View, execution: int) -> ExecutionOutput:
     if (record := get_execution(view, execution)) is None:
         raise tombstones.execution_not_found(view, execution, "execution_id")
     row, attempts = record.row, attempts_of(view, record)
-    if row.status == ExecutionState.CANCELLED and row.token and all(one.token != row.token for one in attempts):
-        # An attempt that the cluster has stopped, for example to replace it, has no record.
-        attempts.append(AttemptRow(row.attempt, ATTEMPT_OUTCOME_FAILED, 0, 0, row.ended_ms, "", "", "", row.token))
+    outcome = _UNRECORDED_OUTCOME.get(row.status)
+    if outcome and row.token and all(one.token != row.token for one in attempts):
+        attempts.append(AttemptRow(row.attempt, outcome, 0, 0, row.ended_ms, "", "", "", row.token))
     by_token = {
         one.token: AttemptOutput(
             one.number,
