@@ -43,7 +43,7 @@ _CODE = r"""
         |http(?:/[\d.]+)?)
         ["']?[ :=(]{1,3} -?\d{1,5}
       | (?i:code) ["']?[ :=(]{1,3} \d{1,3}
-      | (?i:returned|responded(?:[ ]with)?|response) [ :\[]{1,3} [45]\d\d (?![ ][a-z]+s\b)
+      | (?i:returned|responded(?:[ ]with)?|response|got|received) [ :\[]{1,3} [45]\d\d (?![ ][a-z]+s\b)
       | [45]\d\d (?=[ ](?:Client|Server|Bad|Unauthorized|Payment|Forbidden|Not|Method|Request|Conflict|Gone|Too
                        |Unprocessable|Internal|Service|Gateway)\b)
       | (?<=curl:[ ]\()\d+ | ^\(\d{3,4}(?=,) | SQLSTATE[ :=\[]{1,2}\w{5} | ORA-\d{5}

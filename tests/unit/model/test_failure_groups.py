@@ -73,6 +73,8 @@ Request failed with status code 429
 Request failed with status code 429
 gateway returned 502 after the query returned 500 rows
 gateway returned 502 after the query returned * rows
+expected 200, got 502 and received 401, but got 404 items
+expected *, got 502 and received 401, but got * items
 exit status 3, output:|psql:a.sql:3: ERROR:  column "vat" does not exist|LINE 1: select vat from t|               ^
 exit status 3, output: psql:*: ERROR: column "vat" does not exist
 exit status 1, output:|pg_dump: error: connection to server at "db" (10.0.0.7), port 5432 failed: refused|\tIs it up?
