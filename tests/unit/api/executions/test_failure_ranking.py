@@ -4,16 +4,19 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.api.executions import failure_ranking
 from raftsched.client import Client, JobSpec, Node, RetryPolicy
+from raftsched.internal.v1.command_pb2 import Command, SetLevel
+from raftsched.model import levels
 from raftsched.model.failure_groups import earlier_group_of
 from raftsched.v1.execution_pb2 import ListFailureGroupsRequest
 from tests.unit.api.search.support import START, fail_next
-from tests.unit.api.support import Api
+from tests.unit.api.support import Api, running_api
 from tests.unit.cli.conftest import CommandLine
 
 _SILENT = "exit status 1, no output"
@@ -105,3 +108,15 @@ async def test_the_command_line_names_the_task_and_worker_of_a_failed_workflow(a
     cli = CommandLine(api.address)
     assert {"etl", "web-2", "down"} <= set((await asyncio.to_thread(cli.text, "failures")).split())
     assert "COMPLETED" not in await asyncio.to_thread(cli.text, "workflow", "list")
+
+
+async def test_the_failures_of_a_job_from_an_earlier_level_are_those_of_its_task(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.LEVEL_5) as api, Client([api.address]) as client:
+        await client.create_many([JobSpec("charge", run_at=START)] * 2 + [JobSpec("mail", name="news", run_at=START)])
+        _fail_all(api, "down")
+        api.core.apply(Command(set_level=SetLevel(level=levels.LEVEL_6)))
+        api.core.machine.commit()
+        charge, mail = (await client.failures(limit=2)).groups
+        text = await asyncio.to_thread(CommandLine(api.address).text, "failures", "news")
+        assert f"--group {mail.id}" in text
+        assert charge.id not in text
