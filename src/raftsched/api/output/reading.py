@@ -46,7 +46,7 @@ class _Remark(IntEnum):
 _REMARKS = {
     _Remark.NONE: "",
     _Remark.LEVEL: "Live output needs cluster level 6, so the output appears when the attempt has ended.",
-    _Remark.UNSUPPORTED: "This worker serves no live output, so the output appears when the attempt has ended.",
+    _Remark.UNSUPPORTED: "This worker serves no live output. If it keeps any, that appears after the attempt.",
     _Remark.SILENT: "The worker cannot be reached, so its latest output may be missing.",
     _Remark.CHECKPOINT: "The worker has sent no final output, so this ends with its last checkpoint.",
     _Remark.NOT_KEPT: "The attempt has succeeded, and no output of it is kept.",

@@ -436,6 +436,7 @@ class Worker(TaskApp):
                 credentials=credentials,
                 token=self.token,
                 stop_on_lapse=self.stop_on_lapse,
+                serves_output=self.keep_output,
             )
         install_execution_log_filter()
         reaper = asyncio.create_task(reap_orphans())

@@ -84,6 +84,7 @@ class Link:
         credentials: grpc.ChannelCredentials | None,
         token: str | None = None,
         stop_on_lapse: bool = True,
+        serves_output: bool = True,
     ) -> None:
         # None before the first Welcome, and from the loss of a session until the next Welcome.
         self.session: Session | None = None
@@ -101,6 +102,7 @@ class Link:
         # the worker is paused.
         self._slots = _slots_for(concurrency, processes, handlers)
         self._stop_on_lapse = stop_on_lapse
+        self._serves_output = serves_output
         self.pool = RunnerPool(
             concurrency=concurrency,
             processes=processes,
@@ -269,7 +271,7 @@ class Link:
             accepts_large_payloads=True,
             uses_fragments=True,
             claims_starts=True,
-            serves_output=True,
+            serves_output=self._serves_output,
             slot_pool=pool if self._has_slot_pool else None,
         )
 

@@ -83,6 +83,12 @@ async def test_a_viewer_follows_an_unfinished_line(cluster: ScriptedCluster, tmp
         assert (last.offset, last.text, last.has_ended) == (chunk.size, ", done", True)
 
 
+async def test_a_worker_that_captures_nothing_offers_no_live_output(cluster: ScriptedCluster) -> None:
+    async with serving(waiting_worker(cluster, asyncio.Event(), keep_output=False)):
+        await cluster.until(lambda: cluster.all_messages("hello"))
+        assert not cluster.all_messages("hello")[0].serves_output
+
+
 async def test_a_success_discards_its_checkpoint(cluster: ScriptedCluster) -> None:
     async with serving(waiting_worker(cluster, released := asyncio.Event())):
         (entry,) = cluster.add("wait")
