@@ -109,6 +109,8 @@ exit status 2, output:|tar: /a: Cannot open: Permission denied|tar: Exiting with
 exit status 2, output: tar: *: Cannot open: Permission denied
 connect ECONNREFUSED ::1:5432, [fe80::abcd:ef]:80 in Net::HTTP on Saturday, October 2
 connect ECONNREFUSED *, * in Net::HTTP on *
+Can't retry shop.mail[16defbee-c68d-48ba-923b-f014f87817aa] args:(2, None) kwargs:{'message': 'Hi Ann', 'cc': True}
+Can't retry *[*] *
 """.strip().split("\n")
 _TASK = Task("default", "mail")
 
