@@ -96,7 +96,7 @@ class Node(LocalCore):
         )
         self._ticks = tick_loop.TickLoop(machine=self.machine, submit=self._propose, clock=self, on_result=lambda: None)
         gate = CoreGate(self)
-        services = _public_services(gate, self.wall_ms, AlertSettings())
+        services = _public_services(gate, self.wall_ms, AlertSettings(), hub=None)
         self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
 
     def open(self) -> list[int]:
