@@ -29,6 +29,7 @@ _NOT_SHARED = (
     "namespace",
     "request_id",
     "wait",
+    "follow",
     "nodes",
     "timeout_ms",
     "as_json",
