@@ -58,6 +58,9 @@ def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
         proposed, job = create(engine)
         assert (proposed, len(granted)) == (2, number)
         assert (job.state, job.waits, job.row.last_execution) == (job_pb2.JOB_STATE_SCHEDULED, True, 0)
+        # The first lease is followed by a RecordTimings, which the next create would overtake, without its lease.
+        engine.poll()
+        run_until(engine, lambda: not engine.proposals_pending)
 
 
 @pytest.mark.usefixtures("granted")
