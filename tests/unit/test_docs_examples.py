@@ -44,7 +44,8 @@ COMMANDS = [
     shlex.split(arguments.removesuffix(" &"), comments=True)
     for page in PAGES
     for block in code_blocks(page, "sh")
-    for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|>\n]+)", block.replace("\\\n", ""), re.MULTILINE)
+    for part in block.replace("\\\n", "").split(" && ")
+    for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|>\n]+)", part, re.MULTILINE)
 ]
 
 
