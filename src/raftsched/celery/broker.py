@@ -6,7 +6,7 @@ The calls use the SDK's threadless client, so they work before and after a fork,
 import logging
 import time
 from collections.abc import Mapping, Sequence
-from functools import cache, cached_property, partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from celery import Celery, current_task
@@ -16,7 +16,7 @@ from raftsched.celery import internals, jobs
 from raftsched.celery.helper import Helper
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options
-from raftsched.client import AccessMode, Broadcast, BulkKind, Client, ReceivedBroadcasts, tracing
+from raftsched.client import AccessMode, Broadcast, BulkKind, Client, ReceivedBroadcasts
 from raftsched.client.calls.waiting import never_runs
 from raftsched.client.errors import (
     DisksNearlyFull,
@@ -31,9 +31,7 @@ from raftsched.client.errors import (
 from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
-from raftsched.client.transport.sockets import SocketPool
 from raftsched.model import limits
-from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
     import grpc
@@ -42,11 +40,6 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# A send tries the fast path if the previous send took less than _QUICK_SEND_S, and ended less than _QUICK_FOR_S ago. So
-# a slow cluster gets few sends twice.
-_QUICK_SEND_S, _QUICK_FOR_S = 0.1, 1.0
-# The limits of the fast path, which keep it from adding much to the send timeout.
-_QUICK_TIMEOUT_S, _QUICK_MAX_BYTES = 0.5, 8 * 1024
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 _TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
@@ -69,8 +62,6 @@ class Broker:
         self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
-        # Sends try the fast path until this monotonic time. Threads share it without a lock: either path is correct.
-        self._quick_until_s = 0.0
 
     @property
     def apps(self) -> list[Celery]:
@@ -98,26 +89,11 @@ class Broker:
         task = message["headers"].get("task")
         rate_per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
         request = jobs.create_request(message, self.options, queue, rate_per_s, request_id)
-        began_s = time.monotonic()
-        if not (began_s < self._quick_until_s and self._send_again(request)):
-            self._quick_until_s, parsed = 0.0, job_pb2.CreateJobRequest.FromString(request)
-            try:
-                self._call(lambda client: client._create(parsed, id_only=True), is_patient=True)
-            except IdempotencyConflict:
-                return False
-        ended_s = time.monotonic()
-        self._quick_until_s = ended_s + _QUICK_FOR_S if ended_s - began_s < _QUICK_SEND_S else 0.0
-        return True
-
-    def _send_again(self, request: bytes) -> bool:
-        """Tries the fast path, which skips the SDK's failover and so saves a quarter of a sender's CPU time."""
-        if len(request) > _QUICK_MAX_BYTES or tracing.spans:
+        try:
+            self._call(lambda client: client._create(request, id_only=True), is_patient=True)
+        except IdempotencyConflict:
             return False
-        return self._pool.send_again(jobs.send_request(request), _QUICK_TIMEOUT_S)
-
-    @cached_property
-    def _pool(self) -> SocketPool:
-        return self._cluster._current_route().client._pool
+        return True
 
     def _rate_limit(self, task_name: str) -> float:
         """Returns a task's `rate_limit` in tasks per second, or 0."""

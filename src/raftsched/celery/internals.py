@@ -17,7 +17,6 @@ from celery import Celery, _state, beat, signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
-from kombu import Producer
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
@@ -46,21 +45,6 @@ _RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had fini
 def apps_with_broker(url: str) -> list[Celery]:
     apps = [app for app in list(_state._get_active_apps()) if app.configured]
     return [app for app in apps if url in (app.conf.broker_read_url, app.conf.broker_write_url)]
-
-
-def skip_repeated_declarations(channel_class: Any) -> None:
-    """Saves 7 % of a send on such a channel: kombu copies the queue before it finds that it has declared it before."""
-    original = Producer.maybe_declare
-
-    @wraps(original)
-    def maybe_declare(producer: Producer, entity: Any, *args: Any, **kwargs: Any) -> Any:
-        channel: Any = producer._channel
-        is_cached = type(channel) is channel_class and channel.connection and entity and entity.can_cache_declaration
-        if is_cached and hash(entity) in channel.connection.client.declared_entities:
-            return False
-        return original(producer, entity, *args, **kwargs)
-
-    Producer.maybe_declare = maybe_declare
 
 
 def revoke_memory_s() -> float:

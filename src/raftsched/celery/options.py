@@ -1,11 +1,14 @@
 """Reads the broker's URL and options, and translates Celery's names of queues and tasks."""
 
+import contextlib
+import difflib
 import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
+from urllib.parse import parse_qsl
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport.addresses import chosen_addresses, host_and_port
@@ -14,24 +17,25 @@ from raftsched.model import limits
 
 SCHEME = "raftsched"
 _EXAMPLE_URL = "raftsched://a:7100/b:7100/c:7100"
+# The types of each option, and their description. Any option may also be text, as it is in the URL's query.
 _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "namespace": ((str,), "a string"),
+    "global_keyprefix": ((str,), "a string"),
+    "queue_name_prefix": ((str,), "a string"),
     "token": ((str,), "a string"),
     "send_timeout": ((int, float), "a number of seconds"),
     "shared_rate_limits": ((bool,), "True or False"),
     "beat": ((bool,), "True or False"),
 }
-# kombu itself reads the first of these. The others tune connections or redelivery on other brokers, and may stay.
+# kombu reads these itself, when it connects.
+_KOMBU_OPTIONS = ("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout")
+# These tune connections or redelivery on other brokers. They are not taken for misspellings, and the URL may have them.
 _HARMLESS_OPTION = re.compile(
-    r"max_retries|interval_(start|step|max)|connect_retries_timeout|errback|callback"
-    r"|visibility_timeout|unacked_\w+|ack_emulation|fanout_(prefix|patterns)|sep|socket_\w+|retry_on_timeout"
+    r"visibility_timeout|unacked_\w+|ack_emulation|fanout_(prefix|patterns)|sep|socket_\w+|retry_on_timeout"
     r"|retry_policy|health_check_interval|max_connections|client_name|master_name|sentinel_kwargs|confirm_publish"
     r"|confirm_timeout|(read|write)_timeout|client_properties|polling_interval|wait_time_seconds|region"
 )
-_USE_NAMESPACE = 'would not separate applications: set "namespace" instead'
 _REFUSED_OPTIONS = {
-    "global_keyprefix": _USE_NAMESPACE,
-    "queue_name_prefix": _USE_NAMESPACE,
     "priority_steps": "belongs to Redis, where priority 0 runs first. Here 9 runs first: reverse the priorities, and "
     "remove the option",
     "queue_order_strategy": "cannot be honoured, because a worker serves its queues in turns: use priorities, of which "
@@ -40,9 +44,13 @@ _REFUSED_OPTIONS = {
 # The keys of `broker_use_ssl` for RabbitMQ. Those for Redis have the prefix "ssl_".
 _TLS_KEYS = ("ca_certs", "certfile", "keyfile")
 _NAMESPACE = re.compile(rf"[a-z0-9-]{{1,{limits.NAMESPACE_MAX_LENGTH}}}")
+_NOT_IN_NAMESPACES = re.compile(r"[^a-z0-9-]|^default$")
 _NOT_IN_QUEUES = re.compile(r"[^a-z0-9._-]")
 _NOT_IN_HANDLERS = re.compile(r"[^A-Za-z0-9_.:/-]")
 _DIGEST_LENGTH = 8
+_BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
+# How similar an unknown option must be to a known one to count as its misspelling, from 0 to 1.
+_MISSPELLING = 0.85
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -76,48 +84,102 @@ def application_of(main: str) -> str:
 
 
 @lru_cache(maxsize=4_096)
-def _valid_name(name: str, invalid: re.Pattern[str], max_length: int) -> str:
+def _valid_name(name: str, invalid: re.Pattern[str], max_length: int, filler: str = "_") -> str:
     """Returns a valid name unchanged. Any other gets a digest, so that `build:large` and `build/large` stay apart."""
     if 0 < len(name) <= max_length and not invalid.search(name):
         return name
     digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:_DIGEST_LENGTH]
-    return f"{invalid.sub('_', name.lower())[: max_length - _DIGEST_LENGTH - 1]}-{digest}"
+    return f"{invalid.sub(filler, name.lower())[: max_length - _DIGEST_LENGTH - 1]}-{digest}"
 
 
 def read_options(url: str, transport_options: Mapping[str, Any], use_ssl: object) -> Options:
-    """Takes Celery's settings `broker_url`, `broker_transport_options` and `broker_use_ssl`. Raises InvalidField."""
-    own = {name: value for name, value in transport_options.items() if _is_own_option(name, value)}
-    if not _NAMESPACE.fullmatch(own.get("namespace", "default")):
-        raise InvalidField("must be 1–63 characters of [a-z0-9-]", field=_field("namespace"))
-    if not own.get("send_timeout", 1) > 0:
-        raise InvalidField("must be longer than 0 seconds", field=_field("send_timeout"))
-    return Options(_addresses(url), tls_files=_tls_files(use_ssl), **own)
+    """Takes Celery's settings `broker_url`, `broker_transport_options` and `broker_use_ssl`. Raises InvalidField.
+
+    The URL's query takes precedence, because the URL is the one setting that every application lets its operator set.
+    """
+    addresses, query = _addresses(url), _query(url)
+    own: dict[str, Any] = {}
+    for name, value in {**transport_options, **query}.items():
+        field = _url_field(name) if name in query else _field(name)
+        if value is not None and name in _OWN_OPTIONS:
+            own[name] = _checked(name, _typed(value, *_OWN_OPTIONS[name], field), field)
+        elif value is not None:
+            _check_foreign_option(name, value, field, is_in_url=name in query)
+    # These separated applications on Redis and SQS.
+    if prefix := own.pop("global_keyprefix", "") + own.pop("queue_name_prefix", ""):
+        own.setdefault("namespace", _valid_name(prefix, _NOT_IN_NAMESPACES, limits.NAMESPACE_MAX_LENGTH, "-"))
+    return Options(addresses, tls_files=_tls_files(use_ssl), **own)
+
+
+def kombu_options(url: str) -> dict[str, object]:
+    """Returns the options of the URL's query that kombu reads itself. Raises InvalidField."""
+    texts = {name: text for name, text in _query(url).items() if name in _KOMBU_OPTIONS}
+    return {name: _typed(text, (int, float), "a number", _url_field(name)) for name, text in texts.items()}
 
 
 def _field(option: str) -> str:
     return f"broker_transport_options[{option!r}]"
 
 
-def _is_own_option(name: str, value: object) -> bool:
-    if value is None or _HARMLESS_OPTION.fullmatch(name) or (name, value) == ("queue_order_strategy", "round_robin"):
-        return False
-    if name not in _OWN_OPTIONS:
-        unknown = f"is unknown: the options are {', '.join(_OWN_OPTIONS)}"
-        raise InvalidField(_REFUSED_OPTIONS.get(name, unknown), field=_field(name))
-    types, description = _OWN_OPTIONS[name]
-    if not isinstance(value, types):
-        raise InvalidField(f"must be {description}", field=_field(name))
-    return True
+def _url_field(option: str) -> str:
+    return f"broker_url[{option!r}]"
+
+
+def _query(url: str) -> dict[str, str]:
+    options: dict[str, str] = {}
+    for name, text in parse_qsl(url.strip().partition("?")[2], keep_blank_values=True):
+        if name == "token":
+            raise _no_credentials()
+        if options.setdefault(name, text) != text:
+            raise InvalidField("is given twice", field=_url_field(name))
+    return options
+
+
+def _typed(value: object, types: tuple[type, ...], description: str, field: str) -> Any:
+    """Returns the value, or what its text stands for."""
+    if isinstance(value, types):
+        return value
+    if isinstance(value, str):
+        if bool in types and value.lower() in _BOOLEANS:
+            return _BOOLEANS[value.lower()]
+        for number in (kind for kind in (int, float) if kind in types):
+            with contextlib.suppress(ValueError):
+                return number(value)
+    raise InvalidField(f"must be {description}", field=field)
+
+
+def _checked(name: str, value: Any, field: str) -> Any:
+    if name == "namespace" and not _NAMESPACE.fullmatch(value):
+        raise InvalidField("must be 1–63 characters of [a-z0-9-]", field=field)
+    if name == "send_timeout" and not value > 0:
+        raise InvalidField("must be longer than 0 seconds", field=field)
+    return value
+
+
+def _check_foreign_option(name: str, value: object, field: str, *, is_in_url: bool) -> None:
+    """Applications pass other brokers' options whatever the URL is, so only typos and a few others are refused."""
+    if name in _KOMBU_OPTIONS or _HARMLESS_OPTION.fullmatch(name):
+        return
+    if name in _REFUSED_OPTIONS:
+        if (name, value) != ("queue_order_strategy", "round_robin"):
+            raise InvalidField(_REFUSED_OPTIONS[name], field=field)
+    elif is_in_url or difflib.get_close_matches(name.lower(), _OWN_OPTIONS, 1, _MISSPELLING):
+        raise InvalidField(f"is unknown: the options are {', '.join(_OWN_OPTIONS)}", field=field)
+
+
+def _no_credentials() -> InvalidField:
+    message = f"takes no credentials, because Celery prints it: set RAFTSCHED_TOKEN or {_field('token')}"
+    return InvalidField(message, field="broker_url")
 
 
 def _addresses(url: str) -> tuple[str, ...]:
     """The messages do not quote the URL, which may still be that of the former broker, with its password."""
-    scheme, _, nodes = url.strip().partition("://")
+    scheme, _, rest = url.strip().partition("://")
     if scheme != SCHEME:
         raise InvalidField(f"must look like {_EXAMPLE_URL}, as long as broker_transport is set", field="broker_url")
-    if "@" in nodes:
-        raise InvalidField(f"takes no credentials: set RAFTSCHED_TOKEN or {_field('token')}", field="broker_url")
-    addresses = [address for address in nodes.split("/") if address]
+    if "@" in rest:
+        raise _no_credentials()
+    addresses = [address for address in rest.partition("?")[0].split("/") if address]
     if not all(host_and_port(address) and not re.search(r"[,;\s]", address) for address in addresses):
         message = f"must list the nodes as host:port, with slashes between them: {_EXAMPLE_URL}"
         raise InvalidField(message, field="broker_url")

@@ -13,12 +13,12 @@ from kombu import Connection, serialization
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
-from raftsched.celery import bootstep, broadcasts, internals, messages, refusals, revokes, sends
+from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes, sends
 from raftsched.celery.beat import service
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.messages import Message
-from raftsched.celery.options import SCHEME, read_options
+from raftsched.celery.options import SCHEME, kombu_options, read_options
 from raftsched.client.errors import InvalidField, PermissionDenied
 from raftsched.client.transport import request_ids
 from raftsched.version import VERSION
@@ -186,6 +186,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             raise InvalidField("must be one URL, with slashes between the nodes", field="broker_url")
         url = client.hostname or ""
         self.broker = broker_for(url, read_options(url, client.transport_options, client.ssl))
+        client.transport_options = {**client.transport_options, **kombu_options(url)}
         self.listener = Listener(self.broker)
         # By queue.
         self.consumers: dict[str, Consumer] = {}
@@ -279,6 +280,5 @@ def _revoked_by(message: Message) -> list[object]:
 
 # `inspect conf` builds a connection from the URL alone, which needs this alias.
 TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
-internals.skip_repeated_declarations(Channel)
 bootstep.install()
 service.install()

@@ -11,7 +11,6 @@ import pytest
 from celery import states
 from celery.exceptions import WorkerLostError
 
-from raftsched.celery import jobs
 from raftsched.client import ExecutionState, JobState, Role, SyncClient, TlsFiles
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
@@ -213,20 +212,3 @@ def test_tls_and_the_role_application_are_enough(new_shop: NewShop, tmp_path: Pa
         until(lambda: not refused.alive)
         assert refused.exit_code
         assert "PermissionDenied" in refused.tail(1_000)
-
-
-def test_the_fast_path_of_sends_works_with_tls_and_a_token(new_shop: NewShop, tmp_path: Path) -> None:
-    """No other test would notice its failure, because a send then takes the ordinary path."""
-    with Cluster(tmp_path / "cluster", nodes=1, protected=True).running() as cluster:
-        protection = cluster.protection
-        assert protection is not None
-        shop = new_shop(
-            cluster, {"token": protection.admin_token}, broker_use_ssl={"ca_certs": str(protection.authority)}
-        )
-        broker = shop.app.connection_for_write().transport.broker
-        message = {"body": "[]", "content-type": "application/json", "headers": {"id": "fast"}, "properties": {}}
-        broker.send(message, "celery", "ordinary")
-        for number in range(3):
-            request = jobs.create_request(message, broker.options, "celery", 0, f"fast-{number}")
-            assert broker._pool.send_again(jobs.send_request(request), DEADLINE_S)
-        assert len(shop.jobs("fast")) == 4

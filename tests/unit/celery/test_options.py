@@ -8,7 +8,7 @@ import pytest
 from celery import Celery
 from hypothesis import given
 from hypothesis import strategies as st
-from kombu import Exchange, Queue
+from kombu import Connection, Exchange, Queue
 from kombu.common import Broadcast
 
 from raftsched.celery import refusals
@@ -34,6 +34,32 @@ def test_options_that_tuned_the_former_broker_may_stay() -> None:
     assert read_options(URL, former, False) == Options(("a:7100", "b:7100"))
 
 
+def test_unknown_options_and_an_empty_prefix_are_ignored() -> None:
+    former = {"global_keyprefix": "", "predefined_queues": {}, "is_secure": True, "read_timeout": 1}
+    assert read_options(URL, former, False) == Options(("a:7100", "b:7100"))
+
+
+@pytest.mark.parametrize("slash", ["", "/"])
+def test_the_query_has_options_and_takes_precedence(slash: str) -> None:
+    url = f"{URL}{slash}?namespace=shop&send_timeout=2.5&shared_rate_limits=True"
+    expected = Options(("a:7100", "b:7100"), "shop", "secret", send_timeout=2.5, shared_rate_limits=True)
+    assert read_options(url, {"namespace": "other", "token": "secret"}, False) == expected
+
+
+def test_kombu_gets_its_own_options_from_the_query() -> None:
+    connection = Connection(f"{URL}?max_retries=2", transport="raftsched.celery:Transport")
+    assert connection.clone().transport_options == {"max_retries": 2}
+
+
+def test_a_key_prefix_is_the_namespace_unless_one_is_set() -> None:
+    prefixes = ["", "default", "shop", "shop:", "shop_", "Shop", "{shop}", "x" * 70]
+    namespaces = [read_options(URL, {"global_keyprefix": prefix}, False).namespace for prefix in prefixes]
+    assert len(set(namespaces)) == len(prefixes)
+    assert "shop" in namespaces
+    assert all(re.fullmatch(r"[a-z0-9-]{1,63}", namespace) for namespace in namespaces)
+    assert read_options(f"{URL}?namespace=eu", {"global_keyprefix": "shop"}, False).namespace == "eu"
+
+
 @pytest.mark.parametrize("prefix", ["", "ssl_"])
 def test_the_tls_files_may_have_the_names_for_rabbitmq_or_redis(prefix: str) -> None:
     files = {f"{prefix}keyfile": "k", f"{prefix}ca_certs": "a", f"{prefix}certfile": "c", f"{prefix}cert_reqs": 2}
@@ -49,17 +75,23 @@ def test_the_tls_files_may_have_the_names_for_rabbitmq_or_redis(prefix: str) -> 
         ({"broker_url": "raftsched://a:7100;raftsched://b:7100"}, "broker_url"),
         ({"broker_url": "raftsched://a:7100/0"}, "broker_url"),
         ({"broker_url": "raftsched://a"}, "broker_url"),
+        ({"broker_url": f"{URL}?token=hunter2"}, "broker_url"),
+        ({"broker_url": f"{URL}?ssl_cert_reqs=required"}, "broker_url['ssl_cert_reqs']"),
+        ({"broker_url": f"{URL}?namespace=a&namespace=b"}, "broker_url['namespace']"),
+        ({"broker_url": f"{URL}?namespace="}, "broker_url['namespace']"),
+        ({"broker_url": f"{URL}?send_timeout=nan"}, "broker_url['send_timeout']"),
+        ({"broker_url": f"{URL}?shared_rate_limits=maybe"}, "broker_url['shared_rate_limits']"),
+        ({"broker_url": f"{URL}?max_retries=many"}, "broker_url['max_retries']"),
         ({"broker_use_ssl": True}, "broker_use_ssl"),
         ({"broker_use_ssl": {"ca_certs": "a", "certfile": "c"}}, "broker_use_ssl"),
         *(
             ({"broker_transport_options": {name: value}}, f"broker_transport_options[{name!r}]")
             for name, value in (
-                ("global_keyprefix", "shop"),
                 ("priority_steps", [0, 3]),
                 ("queue_order_strategy", "priority"),
                 ("namspace", "shop"),
                 ("namespace", "Shop"),
-                ("send_timeout", "5"),
+                ("send_timeout", "soon"),
                 ("send_timeout", 0),
             )
         ),

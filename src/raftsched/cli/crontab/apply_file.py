@@ -20,7 +20,7 @@ from raftsched.cli.crontab.plans import ImportPlan
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import duration_ms
 from raftsched.client import CalendarUse, JobSpec
-from raftsched.client.messages.convert import encode_payload
+from raftsched.client.messages.payloads import encode_payload
 from raftsched.model.durations import format_duration
 
 _HEADER = "# Written by `raftsched crontab import`. Deploy it with: raftsched apply FILE --prune"

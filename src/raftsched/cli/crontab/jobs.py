@@ -31,7 +31,7 @@ from raftsched.client import (
     Retention,
     RetryPolicy,
 )
-from raftsched.client.messages.convert import encode_payload
+from raftsched.client.messages.payloads import encode_payload
 from raftsched.model import limits
 from raftsched.model.cron_input import is_hashed, resolve_expression
 from raftsched.model.errors import RaftschedError

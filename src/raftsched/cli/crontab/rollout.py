@@ -22,7 +22,7 @@ from raftsched.cli.printing.progress import Show
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, OwnedByOther, UnknownName
-from raftsched.client.messages.convert import encode_payload
+from raftsched.client.messages.payloads import encode_payload
 from raftsched.model import levels
 
 # A recurring job in one of these states may still run.

@@ -12,7 +12,7 @@ import click
 from raftsched.cli.jobs.settings import GROUPS, given_settings
 from raftsched.cli.schedules.options import schedule_fields, time_or_delay
 from raftsched.client import DependencyRule, JobSpec
-from raftsched.client.messages.convert import MAX_PAYLOAD_BYTES
+from raftsched.client.messages.payloads import MAX_PAYLOAD_BYTES
 
 # The options of `job create` for a job key. JobSpec has fields of the same names.
 KEY_OPTIONS = ("key", "if_waiting", "if_running", "max_delay")

@@ -9,6 +9,7 @@ from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
+from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.updates import job_changes, update_on_any_release
 from raftsched.client.transport.stubs import Method, Response
 from raftsched.client.values import Job, Triggered
@@ -155,7 +156,7 @@ class JobCalls(ClientPart):
             request_id=self._request_id(request_id),
         )
         if payload is not None:
-            request.payload, request.derived_content_type = convert.encode_payload(payload)
+            request.payload, request.derived_content_type = encode_payload(payload)
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
         return convert.triggered_value(response)
 

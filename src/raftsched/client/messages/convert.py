@@ -4,7 +4,6 @@ A `…_message` function builds a message and raises InvalidField for a bad argu
 """
 
 import dataclasses
-import json
 import uuid
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import lru_cache, partial
@@ -28,6 +27,7 @@ from raftsched.client.messages.fields import (
     time_value,
     within,
 )
+from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.plain_settings import plain_settings, set_plain_settings
 from raftsched.client.policies import IfRunning, IfWaiting
 from raftsched.client.progress import Progress, progress_value
@@ -35,12 +35,8 @@ from raftsched.client.runs import run_value
 from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
 
-_JSON = "application/json"
-_TEXT = "text/plain; charset=utf-8"
-_json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 _MAX_CACHED_PARTS = 50_000
 
-MAX_PAYLOAD_BYTES = 4 * 1024 * 1024
 # These settings often differ from job to job, so they are set individually instead of being part of the cache key.
 _PER_JOB_SETTINGS = ("tenant", "concurrency_key")
 _NO_SETTINGS = ("name", "key", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
@@ -395,32 +391,3 @@ def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
     if retry.max_elapsed is not None:
         set_duration(message.max_elapsed, retry.max_elapsed, "max_elapsed")
     extend(message, "non_retryable_errors", retry.non_retryable_errors)
-
-
-def encode_payload(payload: Any) -> tuple[bytes, str]:
-    """Returns the payload's bytes, and the content type that its Python type implies. Raises InvalidField."""
-    encoded = _payload_with_type(payload)
-    if (size := len(encoded[0])) > MAX_PAYLOAD_BYTES:
-        raise InvalidField(
-            f"{size:,} bytes are too many; at most {MAX_PAYLOAD_BYTES:,} are allowed: store the data elsewhere, and"
-            " send its location",
-            field="payload",
-            metadata={"limit": str(MAX_PAYLOAD_BYTES)},
-        )
-    return encoded
-
-
-def _payload_with_type(payload: Any) -> tuple[bytes, str]:
-    if payload is None:
-        return b"", ""
-    if isinstance(payload, bytes | bytearray | memoryview):
-        return bytes(payload), ""
-    if isinstance(payload, str):
-        try:
-            return payload.encode(), _TEXT
-        except UnicodeEncodeError as error:
-            raise InvalidField("has characters that are not Unicode", field="payload") from error
-    try:
-        return _json_text(payload).encode(), _JSON
-    except (TypeError, ValueError, RecursionError) as error:
-        raise InvalidField(f"neither bytes, str nor JSON: {error}", field="payload") from error

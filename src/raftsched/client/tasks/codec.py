@@ -22,8 +22,8 @@ from pydantic import (
 from pydantic_core import PydanticSerializationError, SchemaError, core_schema
 
 from raftsched.client.errors import FieldViolation, InvalidField
-from raftsched.client.messages.convert import MAX_PAYLOAD_BYTES
 from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.payloads import MAX_PAYLOAD_BYTES
 from raftsched.client.messages.results import (
     MAX_RESULT_BYTES,
     BytesResult,

@@ -62,15 +62,6 @@ class ByteStream:
             if left_s <= 0:
                 raise TimeoutError("timed out")
 
-    def exchange_blocking(self, data: bytes, timeout_s: float) -> bytes:
-        """Writes a few bytes, blocks for up to `timeout_s`, and returns those that have arrived, if any."""
-        self._check_process()
-        if data and self._socket.send(data, system.SEND_FLAGS) < len(data):
-            raise ConnectionError("the socket's buffer is full")
-        if not system.wait_for_socket(self._socket.fileno(), timeout_s, False):
-            raise TimeoutError("timed out")
-        return self.read_arrived()
-
     def read_arrived(self) -> bytes:
         """Returns bytes that have arrived, or none, without waiting. Raises if the peer has closed the connection."""
         self._check_process()
@@ -129,11 +120,6 @@ class TlsByteStream(ByteStream):
         if data:
             self._tls.write(data)
             await super().write(self._outgoing.read(), deadline_s)
-
-    def exchange_blocking(self, data: bytes, timeout_s: float) -> bytes:
-        if data:
-            self._tls.write(data)
-        return super().exchange_blocking(self._outgoing.read(), timeout_s)
 
     def read_arrived(self) -> bytes:
         """Decrypts all complete records, because bytes left in a buffer would not make the socket readable."""

@@ -28,8 +28,6 @@ from raftsched.client.transport.stubs import Metadata
 
 # The prefix of each message: whether it is compressed, and its length.
 _PREFIX = struct.Struct(">?I")
-# A response may follow a ping and a window update.
-_MOST_WAITS = 4
 # grpc-timeout has at most eight digits.
 _MAX_TIMEOUT_MS = 99_999_999
 # Up to this much of the time for a connection's handshakes does not count towards the timeout of its first call.
@@ -116,10 +114,6 @@ class Connection:
             return False
         return self.is_idle
 
-    def has_open_call(self, path: str, metadata: Metadata) -> bool:
-        """Whether a request with this path and metadata would reuse the stream of the previous one."""
-        return self._open_call == (path, metadata) and not self._framing.has_ended
-
     def start(
         self, path: str, request: bytes, metadata: Metadata, timeout_s: float, *, stays_open: bool = False
     ) -> None:
@@ -131,7 +125,7 @@ class Connection:
             raise Unavailable(f"failed to connect to {self.address}: the peer is closing", code=code_pb2.UNAVAILABLE)
         self._is_busy = True
         body = _PREFIX.pack(False, len(request)) + request
-        if self.has_open_call(path, metadata):
+        if self._open_call == (path, metadata) and not self._framing.has_ended:
             self._framing.write(body)
             return
         self._open_call = (path, metadata) if stays_open else None
@@ -153,25 +147,6 @@ class Connection:
         if message is None and (failure := self._status()) is not None:
             raise failure
         return message
-
-    def repeat_call(self, request: bytes, timeout_s: float) -> bytes | None:
-        """Does what `start` and `read` do, for a small request on the open call. It blocks, but needs less CPU time.
-
-        `timeout_s` limits each wait for the peer. Returns None for any failure, which leaves the connection unusable.
-        """
-        framing, self._is_busy = self._framing, True
-        framing.write(_PREFIX.pack(False, len(request)) + request)
-        try:
-            for _ in range(_MOST_WAITS):
-                framing.receive(self._stream.exchange_blocking(framing.take_output(), timeout_s))
-                if framing.has_ended or not framing.can_start:
-                    break
-                if (message := self._take_message()) is not None:
-                    self._is_busy = False
-                    return message
-        except OSError as error:
-            blocking.reraise_if_from_application(error)
-        return None
 
     def close(self) -> None:
         self._stream.close()

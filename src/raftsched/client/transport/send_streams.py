@@ -16,11 +16,7 @@ from raftsched.client.transport.stubs import Metadata, Stubs
 from raftsched.v1 import job_pb2
 
 RETRY_AFTER = "retry_after_ms"
-SEND_PATH = "/raftsched.v1.JobService/SendJobs"
-# In protobuf's wire format, a nested message begins with its tag and its length. A length below 128 takes one byte.
-_OUTCOME_TAG = job_pb2.SendJobsResponse.OUTCOMES_FIELD_NUMBER << 3 | 2
-_CREATED_TAG = job_pb2.CreateOutcome.CREATED_FIELD_NUMBER << 3 | 2
-_LONGEST_SHORT_FIELD = 127
+_SEND_PATH = "/raftsched.v1.JobService/SendJobs"
 _TRACE_HEADERS = ("traceparent", "tracestate")
 # The limits of a message and of its `timeout_ms`. A larger message would hold up its stream.
 _MAX_BYTES = 1_040_000
@@ -84,7 +80,7 @@ class StreamSupport:
             request.timeout_ms = max(1, round(min(timeout_s * 1000, _MAX_TIMEOUT_MS)))
             try:
                 response = await stubs.channel.exchange(
-                    SEND_PATH, request, job_pb2.SendJobsResponse, timeout_s, metadata
+                    _SEND_PATH, request, job_pb2.SendJobsResponse, timeout_s, metadata
                 )
             except RaftschedError as error:
                 if not _may_lack_streams(error):
@@ -129,9 +125,3 @@ async def _send_unary(
         return [job_pb2.CreateOutcome(created=created)]
     request = job_pb2.BulkCreateJobsRequest(requests=[send.request for send in sends])
     return (await stubs.jobs.BulkCreateJobs(request, timeout=timeout_s, metadata=metadata)).outcomes
-
-
-def is_one_success(response: bytes) -> bool:
-    """Whether a serialized SendJobsResponse has one short outcome, a success. Parsing would take far longer."""
-    size = len(response)
-    return 4 <= size < _LONGEST_SHORT_FIELD and response[:4] == bytes((_OUTCOME_TAG, size - 2, _CREATED_TAG, size - 4))

@@ -17,14 +17,13 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
-from raftsched.client.transport import blocking, request_ids
+from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import checked_size, incomplete_response
 from raftsched.client.transport.resolver import Resolver
-from raftsched.client.transport.send_streams import SEND_PATH, is_one_success
 from raftsched.client.transport.slots import Slots
 from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
 from raftsched.client.transport.target import Target
@@ -89,32 +88,6 @@ class SocketPool(NodePool):
                 return await super().call(method, request, timeout_s=deadline_s - blocking.now_s(), **options)
         async with self._loop_slot(timeout_s * _WAIT_FRACTION, mutates):
             return await super().call(method, request, timeout_s=deadline_s - blocking.now_s(), **options)
-
-    def send_again(self, request: bytes, timeout_s: float) -> bool:
-        """Tries one serialized SendJobsRequest on the stream of the latest send, and returns whether its job exists.
-
-        This is a blocking fast path for a caller whose previous send has just succeeded. It handles no error: after
-        False, make the ordinary call with the same request id, since the job may have been created anyway. Only a
-        linearizable read is certain to find the job, because the response's index is not read.
-        """
-        try:
-            idle = self._idle.pop()
-        except IndexError:
-            return False
-        stubs, channel, _ = idle
-        connection, target, response = channel.connection, self.target, None
-        if connection.tls is not target.tls_context() or not connection.has_open_call(SEND_PATH, target.metadata()):
-            self._idle.append(idle)
-            return False
-        try:
-            response = connection.repeat_call(request, timeout_s)
-        finally:
-            if response and not self._closed:
-                self._idle.append((stubs, channel, blocking.now_s()))
-            else:
-                connection.close()
-                request_ids.keep_all()
-        return response is not None and is_one_success(response)
 
     async def close(self) -> None:
         """Closes the idle connections, and each other one when its call ends."""
