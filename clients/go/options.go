@@ -74,6 +74,10 @@ func AtMostOnceGrace(grace time.Duration) Option {
 	return func(r *pb.CreateJobRequest) { r.Job.AtMostOnceGrace = durationpb.New(grace) }
 }
 
+// FIFO starts the job in due order with the other such jobs of its queue, priority and tenant, instead of sharing slot
+// time by handler. It needs cluster level 6.
+func FIFO() Option { return func(r *pb.CreateJobRequest) { r.Job.Fifo = true } }
+
 // RequestID makes the create idempotent: all calls with this id register one job, even from several processes.
 func RequestID(id string) Option { return func(r *pb.CreateJobRequest) { r.RequestId = &id } }
 

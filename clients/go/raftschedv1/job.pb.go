@@ -1023,8 +1023,11 @@ type Job struct {
 	// How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when
 	// unset. Needs at_most_once. Since 0.6.0.
 	AtMostOnceGrace *durationpb.Duration `protobuf:"bytes,67,opt,name=at_most_once_grace,json=atMostOnceGrace,proto3" json:"at_most_once_grace,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The jobs with this setting in one queue, priority, tenant and namespace start in the order in which they came due,
+	// whatever their handlers. Together they get the share of one handler. Needs cluster level 6. Since 0.6.0.
+	Fifo          bool `protobuf:"varint,68,opt,name=fifo,proto3" json:"fifo,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -1506,6 +1509,13 @@ func (x *Job) GetAtMostOnceGrace() *durationpb.Duration {
 		return x.AtMostOnceGrace
 	}
 	return nil
+}
+
+func (x *Job) GetFifo() bool {
+	if x != nil {
+		return x.Fifo
+	}
+	return false
 }
 
 type isJob_Schedule interface {
@@ -4889,7 +4899,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa2\x16\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\x16\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4968,7 +4978,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x12 \n" +
 	"\fat_most_once\x18B \x01(\bR\n" +
 	"atMostOnce\x12F\n" +
-	"\x12at_most_once_grace\x18C \x01(\v2\x19.google.protobuf.DurationR\x0fatMostOnceGrace\x1a9\n" +
+	"\x12at_most_once_grace\x18C \x01(\v2\x19.google.protobuf.DurationR\x0fatMostOnceGrace\x12\x12\n" +
+	"\x04fifo\x18D \x01(\bR\x04fifo\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +

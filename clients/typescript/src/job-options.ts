@@ -44,6 +44,11 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   atMostOnce?: boolean;
   /** How long such a run continues without contact with the cluster, from 1 s to 7 days. Default: 1 hour. */
   atMostOnceGraceMs?: number;
+  /**
+   * Starts the job in due order with the other such jobs of its queue, priority and tenant, instead of sharing slot
+   * time by handler. Needs cluster level 6.
+   */
+  fifo?: boolean;
 }
 
 export const JOB_OPTIONS: Shape = {

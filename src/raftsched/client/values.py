@@ -104,6 +104,8 @@ class JobSpec:
         at_most_once: If true, no attempt starts twice. A run continues through an outage, and becomes a dead letter
             if its worker dies. Failed attempts are still retried. See docs/at-most-once.md. Default: false.
         at_most_once_grace: The longest outage that such a run outlasts. Default: 1 hour.
+        fifo: If true, the job starts in due order with the other such jobs of its queue, priority and tenant, instead
+            of sharing slot time by handler. Default: false.
         pause_after_failures: The job pauses itself after this many consecutive dead letters. Default: never.
 
     Sharing workers:
@@ -170,6 +172,7 @@ class JobSpec:
     max_delay: timedelta | float | None = None
     at_most_once: bool = False
     at_most_once_grace: timedelta | float | None = None
+    fifo: bool = False
 
 
 @frozen(kw_only=True)
@@ -336,6 +339,7 @@ class Job:
     payload_preview: str = field(default="", compare=False)
     at_most_once: bool = False
     at_most_once_grace: timedelta | None = None
+    fifo: bool = False
 
 
 @frozen(kw_only=True)

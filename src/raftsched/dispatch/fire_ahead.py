@@ -39,7 +39,7 @@ LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
 # The sample for finding dominant lanes is the FRONT_ROWS oldest rows of this node's shards, as far as they are due in
 # the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
 DOMINANT_FRACTION, FRONT_ROWS = 0.125, 2_000
-# Concurrency keys share a flag if their ids differ by a multiple of this. Such a key's jobs merely fire in order.
+# `DueLanes.order_keys` share a flag if they differ by a multiple of this. Such a key's jobs merely fire in order.
 _KEY_FLAGS = 1 << 22
 
 
@@ -62,7 +62,7 @@ class FireAhead:
         """
         # The lanes whose rows the scan leaves to the ordinary Fire.
         self._skipped: set[bytes] = set()
-        # The concurrency keys of skipped rows; see `DueLanes.keys_except`. Untouched pages take no memory.
+        # The order keys of skipped rows; see `DueLanes.keys_except`. Untouched pages take no memory.
         self._passed_keys = np.zeros(_KEY_FLAGS, np.bool_)
         # The lanes that are skipped only because they dominate the oldest rows.
         self._dominant: set[bytes] = set()

@@ -133,7 +133,7 @@ def profile_template(settings: CommonSettings) -> ProfileTemplate:
     elif job.concurrency_rate_per_s:
         raise InvalidField("needs a concurrency_key", field="concurrency_rate_per_s")
     _set_retry(profile, job.retry)
-    profile.at_most_once = job.at_most_once
+    profile.fifo, profile.at_most_once = job.fifo, job.at_most_once
     if profile.at_most_once_grace_ms and not job.at_most_once:
         raise InvalidField("needs at_most_once; set both, or neither", field="at_most_once_grace")
     if job.HasField("retention"):

@@ -79,6 +79,10 @@ SETTINGS = (
     Setting("tenant", "tenant", Topic.QUEUEING,
             "Owner of the job; the tenants of a priority share its slot time.",
             bounds=(0, limits.TENANT_MAX_LENGTH)),
+    Setting("fifo", "fifo", Topic.QUEUEING,
+            "Start in due order with the tenant's other --fifo jobs of this queue and priority, instead of sharing "
+            "slot time by handler.",
+            level=levels.FIFO_JOBS),
     Setting("jitter", "jitter_ms", Topic.SCHEDULE,
             "Delay each run by a fixed fraction of this duration.",
             bounds=(0, limits.JITTER_MAX_MS), not_for=_DEPENDENTS),

@@ -181,6 +181,7 @@ DEFERRED_OVERLAP = 6  # Under an overlap policy, replays run in turn, and every 
 FAILURES_BY_TASK = 6  # A failure group has one task, and its pattern omits quoted strings, paths and host names.
 HANDLER_HISTORY = 6  # The outcomes, waits and run times of each handler are stored by time.
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
+FIFO_JOBS = 6  # Jobs can ask to start in the order in which they came due, across handlers.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 

@@ -66,6 +66,7 @@ COMMENTS = {
     'raftsched.v1.Job.concurrency_rate_per_s': "The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4. Since 0.4.0.",
     'raftsched.v1.Job.at_most_once': 'Each attempt starts at most once: a run that has begun is never leased again after a lost lease. It continues through an outage, and becomes a dead letter if its worker stays away for too long. Needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.Job.at_most_once_grace': 'How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when unset. Needs at_most_once. Since 0.6.0.',
+    'raftsched.v1.Job.fifo': 'The jobs with this setting in one queue, priority, tenant and namespace start in the order in which they came due, whatever their handlers. Together they get the share of one handler. Needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.IfWaiting': 'What a create does if a job with its key waits. It returns that job in both cases.',
     'raftsched.v1.IfWaiting.IF_WAITING_UNSPECIFIED': 'Means REPLACE.',
     'raftsched.v1.IfWaiting.IF_WAITING_REPLACE': 'The waiting job keeps its id, and gets the new payload, time, labels and settings.',

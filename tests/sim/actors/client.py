@@ -147,7 +147,7 @@ class SimClient(ChangeCalls):
         """Creates a single job that is due at once. The node fires and leases it in the entry that creates it."""
         record = self._record(depends=True)
         record.due_ms = record.asked_ms - self._rng.randint(0, 500)
-        draw_settings(record, self._rng, has_rates=self._is_level_4())
+        draw_settings(record, self._rng, has_rates=self._is_level_4(), has_fifo=self._has_level(levels.FIFO_JOBS))
         await self._submit_creation([record])
 
     async def _create_batch(self) -> None:
@@ -199,7 +199,10 @@ class SimClient(ChangeCalls):
         await self._submit_creation([record])
 
     def _is_level_4(self) -> bool:
-        return all(node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes)
+        return self._has_level(levels.LEVEL_4)
+
+    def _has_level(self, level: int) -> bool:
+        return all(node.is_responsive and node.live.engine.machine.level >= level for node in self._nodes)
 
     def _maybe_make_error_step(self, record: JobRecord) -> None:
         """Gives the rule ANY_FAILED to every third job, while all nodes are at level 4."""
@@ -399,7 +402,7 @@ class SimClient(ChangeCalls):
             # Due times are whole seconds, so that many jobs are due together.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
-            draw_settings(record, rng, has_rates=self._is_level_4())
+            draw_settings(record, rng, has_rates=self._is_level_4(), has_fifo=self._has_level(levels.FIFO_JOBS))
         self._ledger.jobs[record.key] = record
         return record
 

@@ -2,6 +2,7 @@
 
 import random
 from typing import Any
+from zlib import crc32
 
 from raftsched.v1 import job_pb2, workflow_pb2
 from tests.sim.actors.change_calls import draw_jitter, set_schedule
@@ -26,9 +27,10 @@ def creation(records: list[JobRecord]) -> tuple[str, Any]:
     return "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=records[0].request_id)
 
 
-def draw_settings(record: JobRecord, rng: random.Random, *, has_rates: bool) -> None:
+def draw_settings(record: JobRecord, rng: random.Random, *, has_rates: bool, has_fifo: bool) -> None:
     """Draws the settings that apply to both one-off and recurring jobs."""
     settings = record.settings
+    settings.fifo = has_fifo and crc32(record.key.encode()) % 3 == 0
     if rng.random() < 0.3:
         settings.priority, settings.tenant = rng.randrange(10), rng.choice(("", "a", "b"))
     if rng.random() < 0.1:

@@ -296,4 +296,6 @@ def _explain_ordinary_wait(ctx: ExplainContext, profile: Profile, subject: str) 
         f"{subject} for a free worker: the queue {settings.queue} has {counted(stats.workers, 'worker')},"
         f" with {stats.running:,} running and {stats.ready:,} ready"
     )
+    if settings.fifo:
+        summary += "; its tenant's jobs with fifo start oldest first, whatever their handlers"
     return make_explanation("WORKERS_BUSY", summary, "wait, add workers, or raise their concurrency", show)

@@ -86,6 +86,7 @@ def _settings(serialized_profile: bytes) -> bytes:
         concurrency_limit=profile.concurrency_limit,
         concurrency_rate_per_s=profile.concurrency_rate / 1000,
         at_most_once=profile.at_most_once,
+        fifo=profile.fifo,
     )
     read_from_table(job, profile)
     return job.SerializeToString()

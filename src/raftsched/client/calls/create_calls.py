@@ -91,6 +91,7 @@ class CreateCalls(ClientPart):
         max_delay: timedelta | float | None = None,
         at_most_once: bool = False,
         at_most_once_grace: timedelta | float | None = None,
+        fifo: bool = False,
         request_id: str | None = None,
     ) -> Job:
         """Registers one job. When this returns, the job is on the disks of a quorum.

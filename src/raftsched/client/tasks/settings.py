@@ -28,6 +28,7 @@ class SharedSettings(TypedDict, total=False):
     labels: Mapping[str, str]
     retry: RetryPolicy | None
     run_timeout: timedelta | float | None
+    fifo: bool
     at_most_once: bool
     at_most_once_grace: timedelta | float | None
     start_deadline: timedelta | float | None

@@ -26,6 +26,7 @@ TASK_SETTINGS = (
     "labels",
     "retry",
     "run_timeout",
+    "fifo",
     "at_most_once",
     "at_most_once_grace",
     "start_deadline",

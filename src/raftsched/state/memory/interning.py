@@ -150,6 +150,8 @@ class Interner:
             self._writer.put_many(table, keys.interned_each(kind, new), [*map(keys.pack_small_id, ids)])
             self._writer.put_many(table, [keys.interned_text(kind, number) for number in ids], new)
             numbers.update(zip(new, ids, strict=True))
+            if kind == keys.SETTINGS and any(map(_has_fifo, new)):
+                self._writer.put(self._tables.meta, meta_keys.META_FIFO, b"")
         self._marks.keep(kind, numbers.values())
         return [*map(numbers.__getitem__, values)]
 
@@ -164,6 +166,10 @@ class Interner:
             numbers = free_ids(cursor, int.from_bytes(self._writer.get(self._tables.meta, key) or b""), count, key_of)
             self._writer.put(self._tables.meta, key, keys.pack_small_id(numbers[-1]))
         return numbers
+
+
+def _has_fifo(settings_row: bytes) -> bool:
+    return command_pb2.Profile.FromString(settings_row[profile_rows.SETTINGS.size :]).fifo
 
 
 @lru_cache(maxsize=2_048)

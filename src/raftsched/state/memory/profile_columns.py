@@ -21,7 +21,7 @@ from raftsched.store.records.feed_rows import Source
 # anything that is stored. The others are interned ids, and concurrency key 0 means none.
 PROFILE_COLUMNS = np.dtype([("concurrency_key", np.uint32), ("tenant", np.uint32), ("settings", np.uint32)])
 # The fields of `Profile` that SettingsTable has as arrays.
-SETTINGS_COLUMNS = ("namespace", "queue", "priority", "handler", "concurrency_limit", "concurrency_rate")
+SETTINGS_COLUMNS = ("namespace", "queue", "priority", "handler", "concurrency_limit", "concurrency_rate", "fifo")
 # Up to this many items, Python counts faster than NumPy.
 _FEW_ITEMS = 128
 

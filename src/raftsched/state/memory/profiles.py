@@ -79,6 +79,8 @@ class Profile:
     concurrency_limit: int
     # The concurrency key's leases per 1,000 s; 0 means unlimited.
     concurrency_rate: int
+    # Whether the executions wait in FIFO lanes (state/scheduler/shares/fifo.py).
+    fifo: bool
     _message: command_pb2.Profile | None = None
 
     @property
@@ -180,5 +182,6 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "priority": message.priority,
         "concurrency_limit": message.concurrency_limit,
         "concurrency_rate": message.concurrency_rate,
+        "fifo": message.fifo,
     }
     return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)

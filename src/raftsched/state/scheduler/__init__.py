@@ -19,7 +19,8 @@ A lease of n executions takes these steps (`selector.py`):
    so do the lanes of a tenant. The highest priority weighs nine times as much as the lower ones together.
 3. It fits the result into the limits and keys, and divides the exhausted ones by the same shares
    (`contended_limits.py`, `contended_keys.py`, `reservations.py`). If that leaves slots, it begins again.
-4. Each lane gives up its oldest executions (`lanes.py`).
+4. Each lane gives up its oldest executions (`lanes.py`). A tenant's *FIFO lanes* have one share together, which goes to
+   the oldest executions among them (`shares/fifo.py`).
 
 Example: a worker with 20 free slots serves a queue in which every lane has a backlog.
 

@@ -9,8 +9,8 @@ a success, the next probe comes from the same place.
 import numpy as np
 
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, Entries
-from raftsched.state.scheduler.limits import Allowance, handler_slot, lane_slots, queue_slot
-from raftsched.state.scheduler.shares.tiers import Lanes
+from raftsched.state.scheduler.limits import Allowance, handler_slot, lane_slots, queue_slot, tenant_slot
+from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.store import arrays
 from raftsched.store.queues.circuit_rows import Circuit
 
@@ -27,9 +27,10 @@ def _position(circuit: Circuit, size: int) -> int:
 
 
 def rotate_ages(lanes: Lanes, allowance: Allowance) -> None:
-    """Chooses among equal tenants under an open breaker, by rotating the values of `lanes.oldest`, which break ties."""
-    for ids, slot_of in ((lanes.handler, handler_slot), (lanes.queue, queue_slot)):
-        for number in arrays.distinct(ids).tolist():
+    """Chooses among equal tenants, and among FIFO lanes, under an open breaker: it rotates `lanes.oldest`."""
+    for ids, slot_of in ((lanes.handler, handler_slot), (lanes.queue, queue_slot), (lanes.tenant, tenant_slot)):
+        # Within one tenant, only FIFO lanes go by age.
+        for number in arrays.distinct(ids[lanes.fifo > 0] if slot_of is tenant_slot else ids).tolist():
             if (circuit := allowance.circuits.get(slot_of(number))) and circuit.opened_ms:
                 (own,) = (ids == number).nonzero()
                 own = own[lanes.oldest[own].argsort(kind="stable")]

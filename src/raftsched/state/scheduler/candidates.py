@@ -17,8 +17,8 @@ from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
 from raftsched.state.scheduler.limits import Allowance, pair_slot, tenant_slot
 from raftsched.state.scheduler.ring import order_after
+from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.rule import ordered
-from raftsched.state.scheduler.shares.tiers import Lanes
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Waiter
 from raftsched.store import arrays
@@ -176,7 +176,8 @@ class Candidates:
         self.tenant_at = arrays.id_range(0, len(own)).repeat([*map(len, own)])
         self.window_at = arrays.id_range(0, len(windows)).repeat([len(one.tenants) for one in windows])[self.tenant_at]
         groups = {group.keyless_lane: group.packed_ids for one in windows for group in one.ready.groups.values()}
-        handlers, namespaces = arrays.unpack(b"".join(map(groups.__getitem__, self.lane_ids))).reshape(-1, 2).T
+        handlers, namespaces, fifo = arrays.unpack(b"".join(map(groups.__getitem__, self.lane_ids))).reshape(-1, 3).T
+        packed = np.fromiter(entries, object, len(entries)) if np.count_nonzero(fifo) else np.empty(len(fifo), object)
         tenants = [queue.tenant for queue in self.tenants]
         has_weights = allowance.weights or allowance.has_default
         oldest = arrays.ints(np.frombuffer(b"".join(map(_FIRST_ENTRY, entries)), ENTRY)["execution"])
@@ -191,4 +192,6 @@ class Candidates:
             namespace=namespaces[self.id_at],
             ready=np.fromiter(map(len, entries), np.int64, len(entries))[self.id_at] // ENTRY_BYTES,
             oldest=oldest[self.id_at],
+            fifo=fifo[self.id_at],
+            entries=packed[self.id_at],
         )

@@ -19,11 +19,12 @@ from raftsched.state.scheduler.limits import (
 )
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
-from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
+from raftsched.state.scheduler.shares.tiers import Division, runs_of
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
-from raftsched.store.queues.ready_blocks import LARGE_LANE
+from raftsched.store.queues.ready_blocks import FIFO_LANE, LANE_FLAGS
 
 _TERMS = ["concurrency_key", "concurrency_limit", "concurrency_rate"]
 _LIMITED = ["queue", "tenant", "handler", "namespace"]
@@ -72,7 +73,8 @@ class KeyedWinners:
         division = Division(accounts, ledgers_of(Resource.CONCURRENCY_KEY, key[firsts]))
         wanted = arrays.ints([self.contended[one] for one in key[firsts].tolist()])
         sizes = arrays.ints([*map(self._key_queues.size, rank.tolist(), key.tolist())])
-        lanes = Lanes(queue, rank, tenant, ones, handler, namespace, sizes, oldest)
+        fifo = np.sign(arrays.ints(waiters["concurrency_limit"]) & FIFO_LANE)
+        lanes = Lanes(queue, rank, tenant, ones, handler, namespace, sizes, oldest, fifo, np.empty(len(key), object))
         counts = division.among(ledger, lanes, ones, wanted)
         for at in counts.nonzero()[0].tolist():
             slots = lane_slots(*waiters[_LIMITED].item(at))
@@ -94,7 +96,7 @@ class KeyedWinners:
         return np.array(found, np.bool_)
 
     def _left(self, key: int, limit: int, rate: int) -> int:
-        return self._allowance.key_left(key, limit & ~LARGE_LANE, rate_of(rate) if rate else None)
+        return self._allowance.key_left(key, limit & ~LANE_FLAGS, rate_of(rate) if rate else None)
 
     def _take(self, key: int, limit: int, rate: int) -> bool:
         if self._left(key, limit, rate) <= 0:

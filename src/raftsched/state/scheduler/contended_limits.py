@@ -13,8 +13,9 @@ import numpy as np
 from raftsched.state.scheduler.limits import Allowance, handler_slot, pair_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.ledgers import Resource, hashed, ledgers_of
-from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
+from raftsched.state.scheduler.shares.tiers import Division, runs_of
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
 

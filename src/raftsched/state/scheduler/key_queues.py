@@ -20,7 +20,7 @@ from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.queues.ready_blocks import LARGE_LANE, READY
+from raftsched.store.queues.ready_blocks import LANE_FLAGS, READY
 
 # An execution in a key queue: its entry for a lane, and the other fields of its READY record.
 WAITER = np.dtype([*lanes.ENTRY.descr, *(field for field in READY.descr if field[0] != "execution")])
@@ -218,7 +218,7 @@ def as_ready(waiters: Records) -> Records:
 def without_keys(waiters: Records) -> Records:
     """Returns the READY records under which admitted waiters are in the lanes."""
     records = as_ready(waiters)
-    records["concurrency_limit"] = arrays.ints(records["concurrency_limit"]) & LARGE_LANE
+    records["concurrency_limit"] = arrays.ints(records["concurrency_limit"]) & LANE_FLAGS
     records["concurrency_key"] = records["concurrency_rate"] = 0
     return records
 
@@ -275,7 +275,7 @@ def _count_admitted(key: int, waiters: lanes.Entries, others: Sequence[lanes.Ent
     queue, limit, rate = _TERMS.unpack_from(waiters)
     if others:
         _, limit, rate = _TERMS.unpack_from(min(waiters, *others))
-    size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LARGE_LANE, rate))) * WAITER_BYTES
+    size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LANE_FLAGS, rate))) * WAITER_BYTES
     own = leading = bytes(waiters[:size])
     for part in others if size else ():
         leading = bytes(lanes.merged(leading, bytes(part[:size]), WAITER)[:size])
@@ -288,5 +288,5 @@ def _count_admitted(key: int, waiters: lanes.Entries, others: Sequence[lanes.Ent
 def _count_alike(packed: lanes.Entries) -> int:
     """Counts the leading waiters that state the same limit and rate. A waiter with others must first come to lead."""
     waiters = np.frombuffer(packed, WAITER)
-    limits, rates = arrays.ints(waiters["concurrency_limit"]) & ~LARGE_LANE, waiters["concurrency_rate"]
+    limits, rates = arrays.ints(waiters["concurrency_limit"]) & ~LANE_FLAGS, waiters["concurrency_rate"]
     return int(((limits != limits[0]) | (rates != rates[0])).argmax()) or len(waiters)

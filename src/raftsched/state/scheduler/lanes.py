@@ -3,7 +3,7 @@
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
 consists of handler, namespace, concurrency limit, rate and concurrency key, with 32 bits each. Lanes that differ only
 in the key are of one *lane group*, whose id is the first four of these fields. The last three are 0 from level 6 on,
-apart from the flag LARGE_LANE, because keys then have queues of their own (key_queues.py).
+apart from the LANE_FLAGS, because keys then have queues of their own (key_queues.py).
 """
 
 import struct
@@ -18,7 +18,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK, READY
+from raftsched.store.queues.ready_blocks import FIFO_LANE, LANE_FLAGS, LARGE_LANE, LOWEST_RANK, READY
 
 # A lane with this many ready executions is *full*. While firing is behind, the due jobs of other lanes are then fired
 # first (dispatch/fire_ahead.py). A queue with a single lane does not reach this number while it has workers, because
@@ -45,7 +45,7 @@ _PREFIXES = np.dtype(
 )
 # A READY record as (queue, rank, lane group, concurrency key, tenant, execution).
 _RECORD = struct.Struct(">IB16sII8s")
-_FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_rate", "concurrency_key")
+_FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_rate", "concurrency_key")
 
 
 class Runs(NamedTuple):
@@ -67,7 +67,7 @@ class Runs(NamedTuple):
 def unpack_group(group: int) -> tuple[int, int, int, int]:
     """Returns the handler, the namespace, and the limit and rate of each concurrency key."""
     handler, namespace, limit, rate = _GROUP.unpack(group.to_bytes(_GROUP.size))
-    return handler, namespace, limit & ~LARGE_LANE, rate
+    return handler, namespace, limit & ~LANE_FLAGS, rate
 
 
 def is_large(group: int) -> bool:
@@ -76,10 +76,17 @@ def is_large(group: int) -> bool:
     return bool(limit & LARGE_LANE)
 
 
+def is_fifo(group: int) -> bool:
+    """Whether the lane group is one for jobs with the setting `fifo`; see shares/fifo.py."""
+    _, _, limit, _ = _GROUP.unpack(group.to_bytes(_GROUP.size))
+    return bool(limit & FIFO_LANE)
+
+
 def records_of(ids: Ints, columns: ProfileColumns) -> Records:
     records = np.empty(len(ids), READY)
     for field in _FROM_PROFILE:
         records[field] = columns[field]
+    records["concurrency_limit"] = columns["concurrency_limit"] | FIFO_LANE * columns["fifo"]
     records["rank"], records["execution"] = LOWEST_RANK - columns["priority"], ids
     return records
 

@@ -41,7 +41,7 @@ from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK
 from raftsched.store.writer import Writer
 
-_TWO_IDS = struct.Struct(">QQ")
+_PACKED_IDS = struct.Struct(">QQQ")
 
 
 class ReadyQueue:
@@ -127,7 +127,7 @@ class ReadyQueue:
         records = lanes.records_of(ids, columns)
         if self._large:
             flags = arrays.ints([LARGE_LANE * (execution in self._large) for execution in ids.tolist()])
-            records["concurrency_limit"] = columns["concurrency_limit"] | flags
+            records["concurrency_limit"] = arrays.ints(records["concurrency_limit"]) | flags
         return records
 
     def restore(self, records: Records, blocks: Ints) -> None:
@@ -252,7 +252,7 @@ class ReadyQueue:
             lanes.is_large(group),
             handler_id=handler,
             namespace_id=namespace,
-            packed_ids=_TWO_IDS.pack(handler, namespace),
+            packed_ids=_PACKED_IDS.pack(handler, namespace, lanes.is_fifo(group)),
         )
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:

@@ -14,8 +14,8 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import candidates
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.limits import Allowance
+from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
-from raftsched.state.scheduler.shares.tiers import Lanes
 from raftsched.state.scheduler.source import Source
 from raftsched.state.scheduler.tenant_queues import TenantQueues
 from raftsched.store import arrays

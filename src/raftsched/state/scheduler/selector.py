@@ -54,7 +54,7 @@ class Selector:
             if not self._left or not (windows := self._windows()):
                 break
             for division, counts in served:
-                self._held.append((division.held_paths(counts), counts[counts > 0]))
+                self._held.append(division.held(counts))
                 self._accounts.hold(*self._held[-1])
             is_contended = self._is_contended(windows, sum(supply := [window.supply for window in windows]))
             before = selection.size

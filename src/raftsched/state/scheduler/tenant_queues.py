@@ -49,7 +49,7 @@ class LaneGroup:
     # members. `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
-    # The ids of the handler and the namespace, and both as a packed column.
+    # The ids of the handler and the namespace. `packed_ids` has both, and then 1 for FIFO lanes or else 0.
     handler_id: int = 0
     namespace_id: int = 0
     packed_ids: bytes = b""

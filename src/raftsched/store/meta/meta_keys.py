@@ -63,6 +63,8 @@ META_RECLAIMED_UNTIL = b"reclaimed_until"
 # rows.RETENTION: the shortest retention age of any profile, and whether any profile limits the number of executions.
 # Only levels 1 to 3 use it.
 META_RETENTION = b"retention"
+# An empty row, which exists once any job has had the setting `fifo`.
+META_FIFO = b"fifo"
 # The position of the scan for jobs whose next tick was removed from their schedule's tick table, as after a change of a
 # calendar. The scan gives them a new next tick.
 META_RESTAMPING = b"restamping"

@@ -39,6 +39,9 @@ READY = np.dtype(
 LOWEST_RANK = 255
 # From level 5 on, this flag in `concurrency_limit` puts an execution into a lane for large payloads.
 LARGE_LANE = 1 << 31
+# From level 6 on, this one puts it into a lane for jobs with the setting `fifo`.
+FIFO_LANE = 1 << 30
+LANE_FLAGS = LARGE_LANE | FIFO_LANE
 BLOCK_HEAD = struct.Struct(">QIB")
 CURSOR_KEY = struct.Struct(f">BIB{DIGEST_BYTES}sq")
 CURSOR_BYTES = 20

@@ -23,6 +23,7 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "labels": {"labels": {"a": "b"}},
     "retry": {"retry": RetryPolicy(max_attempts=7, max_elapsed=MINUTE)},
     "run_timeout": {"run_timeout": MINUTE},
+    "fifo": {"fifo": True},
     "at_most_once": {"at_most_once": True},
     "at_most_once_grace": {"at_most_once": True, "at_most_once_grace": MINUTE},
     "jitter": {"jitter": MINUTE},

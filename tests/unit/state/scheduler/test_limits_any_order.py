@@ -59,7 +59,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         self.session = self.node.open_session(*QUEUES, ttl_ms=3_600_000)
         for tenant in TENANTS:
             for handler in HANDLERS:
-                self.create("a", tenant, handler, 1, ("", 0, 0), 6)
+                self.create("a", tenant, handler, 1, ("", 0, 0), 6, fifo=tenant == "t")
 
     @rule(
         queue=st.sampled_from(QUEUES),
@@ -68,9 +68,10 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         priority=st.integers(0, 2),
         key=KEYS,
         count=st.integers(1, 30),
+        fifo=st.booleans(),
     )
     def create(
-        self, queue: str, tenant: str, handler: str, priority: int, key: tuple[str, int, int], count: int
+        self, queue: str, tenant: str, handler: str, priority: int, key: tuple[str, int, int], count: int, *, fifo: bool
     ) -> None:
         name, limit, rate = key
         self.node.create(
@@ -83,6 +84,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             concurrency_key=name,
             concurrency_limit=limit,
             concurrency_rate=rate,
+            fifo=fifo and self.level >= levels.FIFO_JOBS,
             payloads=[bytes(10)] * count,
         )
         self.node.fire()

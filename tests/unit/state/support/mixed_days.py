@@ -102,6 +102,8 @@ class MixedDay:
         chosen = as_profile({name: self.pick(*choices) for name, choices in POLICIES.items()})
         if self.node.machine.level >= levels.AT_MOST_ONCE and (grace_ms := self.pick(0, 0, 4_000, 100_000)):
             chosen |= {"at_most_once": True, "at_most_once_grace_ms": grace_ms}
+        if self.node.machine.level >= levels.FIFO_JOBS and self.pick(False, True):
+            chosen |= {"fifo": True}
         return chosen
 
     def timing(self) -> dict[str, Any]:

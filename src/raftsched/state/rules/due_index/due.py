@@ -8,6 +8,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.arrays import Ints
 from raftsched.store.due.ranges import POSITION, Entries
+from raftsched.store.meta.meta_keys import META_FIFO
 from raftsched.store.writer import has_at_least
 
 
@@ -28,12 +29,15 @@ class DueBatch(NamedTuple):
 
 
 def shards_to_fire(context: ApplyContext, asked: list[int]) -> list[int]:
-    """Returns all shards if any job has a concurrency key, and otherwise those that the proposer has `asked` for.
+    """Returns all shards if any job has a concurrency key or `fifo`, and otherwise those that are `asked` for.
 
-    The jobs of a key start in the order in which they fire, so a faster node must not fire its shards ahead of others.
+    Such jobs start in the order in which they fire, so a faster node must not fire its shards ahead of others.
     """
     keeps_order = context.level >= levels.FAIR_SHARES and 0 < len(asked) < keys.SHARDS
-    if keeps_order and has_at_least(context.writer, context.tables.interned, bytes((keys.CONCURRENCY_KEY,)), 1):
+    if keeps_order and (
+        context.writer.get(context.tables.meta, META_FIFO) is not None
+        or has_at_least(context.writer, context.tables.interned, bytes((keys.CONCURRENCY_KEY,)), 1)
+    ):
         return [*range(keys.SHARDS)]
     return asked
 

@@ -11,6 +11,7 @@ import numpy as np
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index.due import shards_to_fire
+from raftsched.state.scheduler.shares.ledgers import hashed
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.due import ranges, reading
@@ -27,20 +28,22 @@ class DueLanes:
     lanes: list[bytes]
     # The position from which the scan continues; None if it has reached its end.
     following: bytes | None
-    # The id of each entry's concurrency key, or 0.
-    concurrency_keys: Ints
+    # Each row names something within which an entry must not overtake older ones, or has 0: the id of its concurrency
+    # key, and a hash that is equal for the FIFO lanes of one tenant queue.
+    order_keys: Ints
 
     def keys_except(self, skipped: Collection[bytes], passed_keys: Mask | None = None) -> list[bytes]:
         """Returns the keys of the entries that are in none of the `skipped` lanes.
 
-        The concurrency keys of the others are flagged in `passed_keys`, modulo its length. Entries with a flagged
-        concurrency key are left out too, because they would overtake an older job of their key.
+        The `order_keys` of the others are flagged in `passed_keys`, modulo its length. Entries with a flagged key are
+        left out too, because they would overtake an older job.
         """
         is_skipped = np.fromiter(map(skipped.__contains__, self.lanes), np.bool_)
         if passed_keys is not None:
-            flags = self.concurrency_keys % len(passed_keys)
-            passed_keys[flags[is_skipped]] = True
-            is_skipped |= passed_keys[flags] & (self.concurrency_keys != 0)
+            for order_keys in self.order_keys:
+                flags = order_keys % len(passed_keys)
+                passed_keys[flags[is_skipped]] = True
+                is_skipped |= passed_keys[flags] & (order_keys != 0)
         return self.entries.at(~is_skipped).due_keys()
 
 
@@ -51,12 +54,12 @@ def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: i
     profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
     # A retry can stay in the index after its job was deleted. Such entries are omitted.
     (present,) = profiles.nonzero()
-    lanes, concurrency_keys = _lanes_of(context, profiles[present]) if len(present) else ([], present)
-    return DueLanes(found.at(present), lanes, following, concurrency_keys)
+    lanes, order_keys = _lanes_of(context, profiles[present]) if len(present) else ([], present)
+    return DueLanes(found.at(present), lanes, following, order_keys)
 
 
 def _lanes_of(context: ApplyContext, profiles: Ints) -> tuple[list[bytes], Ints]:
-    """Returns `Profile.lane` and the concurrency key for each profile id, without decoding the profiles.
+    """Returns `Profile.lane` and `DueLanes.order_keys` for each profile id, without decoding the profiles.
 
     An execution that its key admits joins the lane without a key. If that lane is full, it is returned instead.
     """
@@ -75,4 +78,8 @@ def _lanes_of(context: ApplyContext, profiles: Ints) -> tuple[list[bytes], Ints]
     # The jobs of one profile share a bytes object, which is then hashed only once.
     shared = found.view(f"V{lane_keys.LANE_BYTES}").astype(object)
     positions = distinct.searchsorted(profiles)
-    return shared[positions].tolist(), columns["concurrency_key"][positions]
+    order_keys = [columns["concurrency_key"]]
+    if np.count_nonzero(fifo := columns["fifo"]):
+        place = hashed(columns["queue"] << 8 | columns["priority"]) + (columns["namespace"] << 32 | columns["tenant"])
+        order_keys.append(hashed(place) * fifo)
+    return shared[positions].tolist(), np.stack(order_keys).take(positions, axis=1)

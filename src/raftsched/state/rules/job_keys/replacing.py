@@ -87,7 +87,7 @@ def move_execution(context: ApplyContext, execution_key: bytes, before: bytes, a
         context.executions.put(execution_key, after, same_state=True)
         old_bytes, new_bytes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in (before, after))
         turns_small = new_bytes <= SMALL_PAYLOAD_MAX_BYTES < old_bytes
-        if turns_small or (old.lane, old.message.concurrency_rate) != (new.lane, new.message.concurrency_rate):
+        if turns_small or (old.lane, old.concurrency_rate, old.fifo) != (new.lane, new.concurrency_rate, new.fifo):
             leave_waiting(context, execution_key, before)
             context.ready_for(after[rows.EXECUTION_SUSPICION]).add_each({keys.unpack_id(execution_key): new})
         return

@@ -14,6 +14,7 @@ go last to members whose run time is unknown, and to those whose long executions
 
 * `rule.py` has this rule, as a function of arrays.
 * `tiers.py` applies it from the queues down to the lanes, and charges the result.
+* `fifo.py` makes one member of the lanes whose jobs have the setting `fifo`.
 * `accounts.py` keeps what each member holds and has used, in a *ledger* (`ledgers.py`) for each contended resource:
   the slots of a worker pool (`worker_pools.py`), a limit, or a concurrency key.
 """

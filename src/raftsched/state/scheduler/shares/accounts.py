@@ -287,7 +287,8 @@ class Accounts:
         columns = self._catalog.columns(profiles)
         is_pool = resource == Resource.WORKER_POOL
         ids = self.pools.of_executions(sessions, columns) if is_pool else columns[resource.name.lower()]
-        lanes, ranks = ledgers.lane_ids(columns["handler"], columns["namespace"]), LOWEST_RANK - columns["priority"]
+        lanes = ledgers.lane_ids(columns["handler"], columns["namespace"], columns["fifo"])
+        ranks = LOWEST_RANK - columns["priority"]
         return ledgers.paths(ledgers.ledgers_of(resource, ids), columns["queue"], ranks, columns["tenant"], lanes)
 
     def _all_leased(self) -> Iterator[ExecutionBatch]:

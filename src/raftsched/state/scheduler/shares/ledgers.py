@@ -44,8 +44,9 @@ def ledger_of_pool(pool: int) -> int:
     return ledgers_of(Resource.WORKER_POOL, np.array([pool], np.int64)).item()
 
 
-def lane_ids(handlers: Ints, namespaces: Ints) -> Ints:
-    return namespaces << 32 | handlers
+def lane_ids(handlers: Ints, namespaces: Ints, fifo: Ints) -> Ints:
+    """All FIFO lanes of a namespace (fifo.py) count as one handler. Its id is 0, which no real handler has."""
+    return namespaces << 32 | np.where(fifo, 0, handlers)
 
 
 def handler_keys(ledgers: Ints, lanes: Ints) -> Ints:

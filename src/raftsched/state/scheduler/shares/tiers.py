@@ -1,11 +1,11 @@
 """Divides a resource from the queues down to the lanes, and charges the result to the members' accounts."""
 
-from typing import NamedTuple
-
 import numpy as np
 
 from raftsched.state.scheduler.shares import ledgers, rule
 from raftsched.state.scheduler.shares.accounts import PER_MS, Accounts
+from raftsched.state.scheduler.shares.competitors import Lanes
+from raftsched.state.scheduler.shares.fifo import FifoMerge
 from raftsched.state.scheduler.shares.rule import WHOLE, Members
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
@@ -18,27 +18,6 @@ _GUESS = 1_000 * PER_MS
 # A member is ahead of its parent's CLOCK by at most this many of its longest executions for each slot; see `advance`.
 _MOST_AHEAD = 2
 _ANY_SHARE = 1 << 62
-
-
-class Lanes(NamedTuple):
-    """Competing lanes, as columns.
-
-    Those of one queue are adjacent, and so on down to the tenant. Ranks ascend, and so does `oldest` within a tenant.
-    """
-
-    queue: Ints
-    rank: Ints
-    tenant: Ints
-    # The tenant's weight.
-    weight: Ints
-    handler: Ints
-    namespace: Ints
-    # The number of ready executions, and the id of the first.
-    ready: Ints
-    oldest: Ints
-
-    def take(self, positions: Ints) -> "Lanes":
-        return Lanes._make([column[positions] for column in self])
 
 
 class _Tier:
@@ -133,6 +112,8 @@ class Division:
         self._ledger_keys = ledger_keys
         self._roots = accounts.table.get(ledger_keys)
         self._slots_per_lease = slots_per_lease
+        # If there are FIFO lanes, the lowest tier has the members of this merge instead of the lanes.
+        self._merge: FifoMerge | None = None
 
     def among_priorities(self, ledger: Ints, queue: Ints, rank: Ints, supply: Ints, wanted: Ints) -> Ints:
         """Divides what is `wanted` of each ledger. The other arguments, and the result, have an item for each priority.
@@ -155,6 +136,13 @@ class Division:
 
         `unseen` has the number of each priority's tenants that compete too, although their lanes are not given.
         """
+        if not np.count_nonzero(lanes.fifo):
+            return self._among_members(priority, lanes, supply, granted, unseen)
+        self._merge = merge = FifoMerge(runs_of(priority << 32 | lanes.tenant)[1], lanes)
+        won = self._among_members(priority[merge.firsts], merge.members(), merge.sums(supply), granted, unseen)
+        return merge.spread(won, supply)
+
+    def _among_members(self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints, unseen: Ints | None) -> Ints:
         accounts, above = self._accounts, self._priorities
         firsts, parent = runs_of(priority << 32 | lanes.tenant)
         starts, of_tenant = runs_of(priority[firsts])
@@ -163,7 +151,7 @@ class Division:
         self._tenants = tenants = _Tier(
             accounts, above.keys[present], above.rows[present, CLOCK], of_tenant, lanes.tenant[firsts]
         )
-        ids = ledgers.lane_ids(lanes.handler, lanes.namespace)
+        ids = ledgers.lane_ids(lanes.handler, lanes.namespace, lanes.fifo)
         self._lanes = tier = _Tier(accounts, tenants.keys, tenants.rows[:, CLOCK], parent, ids)
         self._priority, self._columns = priority, lanes
         self._handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger][priority], ids)
@@ -202,7 +190,7 @@ class Division:
         _, running = self._handler_held
         is_doubtful = running + np.count_nonzero(self._roots[:, SAMPLES]) > 0
         found: Mask = self._lanes.cost + is_doubtful[self._handler] > _GUESS
-        return found
+        return found[self._merge.member] if self._merge else found
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
         """Makes both divisions. `ledger` ascends, and has a position for each lane."""
@@ -213,6 +201,7 @@ class Division:
     def charge(self, counts: Ints, now_ms: int) -> tuple[Ints, Ints]:
         """Charges the executions that each lane has got in the end. Returns the arguments of `Accounts.restore`."""
         lanes, tenants, priorities, queues = self._lanes, self._tenants, self._priorities, self._queues
+        counts = self._merge.sums(counts) if self._merge else counts
         totals = counts * lanes.cost, lanes.cost * (counts > 0), self._columns.ready - counts
         tenants.rows[:, CLOCK] = lanes.advance(*totals)
         priorities.rows[self._present, CLOCK] = tenants.advance(*(totals := _by_parent(lanes, *totals)))
@@ -222,11 +211,13 @@ class Division:
         self._roots[:, CLOCK] = queues.advance(*_by_parent(priorities, *of_priorities))
         return self._store(counts.nonzero()[0], now_ms)
 
-    def held_paths(self, counts: Ints) -> Ints:
-        """Returns `ledgers.paths` for the lanes whose count is not 0."""
+    def held(self, counts: Ints) -> tuple[Ints, Ints]:
+        """Returns the arguments of `Accounts.hold` for the executions that each lane has got."""
+        counts = self._merge.sums(counts) if self._merge else counts
         lanes, ledger = self._columns, self._ledger_keys[self._ledger[self._priority]]
-        ids = ledgers.lane_ids(lanes.handler, lanes.namespace)
-        return ledgers.paths(*(one[counts > 0] for one in (ledger, lanes.queue, lanes.rank, lanes.tenant, ids)))
+        ids = ledgers.lane_ids(lanes.handler, lanes.namespace, lanes.fifo)
+        columns = ledger, lanes.queue, lanes.rank, lanes.tenant, ids
+        return ledgers.paths(*(one[counts > 0] for one in columns)), counts[counts > 0]
 
     def _store(self, served: Ints, now_ms: int) -> tuple[Ints, Ints]:
         """Writes back the accounts of these lanes, and of everything above them."""
