@@ -807,8 +807,10 @@ type WhoAmIResponse struct {
 	Mode AccessMode `protobuf:"varint,3,opt,name=mode,proto3,enum=raftsched.v1.AccessMode" json:"mode,omitempty"`
 	// The calls that the caller may make, such as "PauseJob". A call may still be refused for its namespace, its queue or
 	// its arguments.
-	Calls         []string `protobuf:"bytes,4,rep,name=calls,proto3" json:"calls,omitempty"`
-	Index         uint64   `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
+	Calls []string `protobuf:"bytes,4,rep,name=calls,proto3" json:"calls,omitempty"`
+	Index uint64   `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
+	// The cluster's level, as this node knows it. Since 0.6.0.
+	Level         uint32 `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -874,6 +876,13 @@ func (x *WhoAmIResponse) GetCalls() []string {
 func (x *WhoAmIResponse) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
+	}
+	return 0
+}
+
+func (x *WhoAmIResponse) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
 	}
 	return 0
 }
@@ -1210,13 +1219,14 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\x13RevokeGrantResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\">\n" +
 	"\rWhoAmIRequest\x12-\n" +
-	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xc3\x01\n" +
+	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xd9\x01\n" +
 	"\x0eWhoAmIResponse\x12,\n" +
 	"\x06caller\x18\x01 \x01(\v2\x14.raftsched.v1.CallerR\x06caller\x12)\n" +
 	"\x05grant\x18\x02 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x12,\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x18.raftsched.v1.AccessModeR\x04mode\x12\x14\n" +
 	"\x05calls\x18\x04 \x03(\tR\x05calls\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"w\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05level\x18\x06 \x01(\rR\x05level\"w\n" +
 	"\x14SetAccessModeRequest\x12,\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x18.raftsched.v1.AccessModeR\x04mode\x12\"\n" +
 	"\n" +

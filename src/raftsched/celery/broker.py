@@ -22,6 +22,7 @@ from raftsched.client.errors import (
     DisksNearlyFull,
     IdempotencyConflict,
     JobNotFound,
+    NodeTooOld,
     PermissionDenied,
     QueueNotFound,
     Unauthenticated,
@@ -31,7 +32,7 @@ from raftsched.client.errors import (
 from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
-from raftsched.model import limits
+from raftsched.model import levels, limits
 
 if TYPE_CHECKING:
     import grpc
@@ -43,6 +44,8 @@ T = TypeVar("T")
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 _TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
+# While the cluster is below level 6, one send in this time finds out whether its level has risen.
+_LEVEL_RECHECK_S = 10.0
 
 
 class BrokerUnavailable(Exception):
@@ -62,6 +65,9 @@ class Broker:
         self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
+        # Until this monotonic time, sends omit the settings of level 6. Threads share it without a lock, because a
+        # wrong value costs only a second call, or one job's settings.
+        self._downgrades_until_s = 0.0
 
     @property
     def apps(self) -> list[Celery]:
@@ -70,10 +76,11 @@ class Broker:
 
     def check_connection(self) -> None:
         try:
-            self._call(Client.who_am_i, is_patient=True)
+            level = self._call(Client.who_am_i, is_patient=True).level
         except Unauthenticated as error:
             error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
             raise
+        self._downgrades_until_s = 0.0 if level >= levels.FIFO_JOBS else time.monotonic() + _LEVEL_RECHECK_S
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
@@ -89,11 +96,21 @@ class Broker:
         task = message["headers"].get("task")
         rate_per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
         request = jobs.create_request(message, self.options, queue, rate_per_s, request_id)
-        try:
-            self._call(lambda client: client._create(request, id_only=True), is_patient=True)
-        except IdempotencyConflict:
-            return False
-        return True
+        if time.monotonic() < self._downgrades_until_s:
+            jobs.downgrade(request)
+        while True:
+            try:
+                self._call(lambda client: client._create(request, id_only=True), is_patient=True)
+            except NodeTooOld:
+                if not jobs.downgrade(request):
+                    raise
+                self._downgrades_until_s = time.monotonic() + _LEVEL_RECHECK_S
+            except IdempotencyConflict:
+                # An earlier try of this send may have been accepted before the level rose.
+                if not jobs.downgrade(request):
+                    return False
+            else:
+                return True
 
     def _rate_limit(self, task_name: str) -> float:
         """Returns a task's `rate_limit` in tasks per second, or 0."""

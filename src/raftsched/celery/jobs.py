@@ -5,7 +5,7 @@ It fills the protobuf message itself, because JobSpec and its conversions would 
 
 from google.protobuf.duration_pb2 import Duration
 
-from raftsched.celery import messages
+from raftsched.celery import hiding, messages, priorities
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options, handler_of
 from raftsched.client.messages.fields import set_time
@@ -28,7 +28,11 @@ _RETRY = RetryPolicy(
     jitter=0.5,
     backoff=BACKOFF_EXPONENTIAL,
 )
-_MAX_PRIORITY = 9
+# How long a finished job is kept by default, and one with hidden arguments. Redis drops a message at once, and its
+# result after a day.
+_KEEP_S, _KEEP_HIDDEN_S = 86_400, 60
+# A cluster below level 6 refuses these fields of a job.
+_LEVEL_6_FIELDS = ("fifo", "at_most_once", "at_most_once_grace")
 _UNLIMITED_CONCURRENCY = 1_000_000
 
 
@@ -36,18 +40,24 @@ def create_request(
     message: Message, options: Options, queue: str, rate_per_s: float, request_id: str
 ) -> CreateJobRequest:
     """`rate_per_s` is the shared rate limit, or 0. Raises InvalidField."""
-    headers, (payload, content_type) = message["headers"], messages.encode(message)
+    message = hiding.keep_hidden_in_retry(message)
+    message = hiding.without_reprs(message) if options.hide_arguments else message
+    is_hidden = options.hide_arguments or hiding.has_hidden_arguments(message)
+    headers, (payload, content_type) = message["headers"], messages.encode(message, is_hidden=is_hidden)
     task, task_id = headers.get("task"), str(headers.get("id") or "")
     job = Job(
         namespace=options.namespace,
         handler=handler_of(task) if task else _PLAIN_HANDLER,
         queue=options.queue(queue),
-        priority=min(max(int(message["properties"].get("priority") or 0), 0), _MAX_PRIORITY),
+        priority=priorities.job_priority(int(message["properties"].get("priority") or 0), options),
+        fifo=not options.fair_shares,
         payload=encode_payload(payload)[0],
         content_type=content_type,
         labels=LABELS,
         retry=_RETRY,
     )
+    if keep_s := (_KEEP_HIDDEN_S if is_hidden else _KEEP_S) if options.keep_for is None else options.keep_for:
+        job.retention.max_age.FromMilliseconds(round(keep_s * 1000))
     if 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable():
         job.labels[ID_LABEL] = task_id
     if eta := messages.eta_of(message):
@@ -59,3 +69,11 @@ def create_request(
         job.concurrency_key = job.handler[-limits.CONCURRENCY_KEY_MAX_LENGTH :]
         job.concurrency_limit, job.concurrency_rate_per_s = _UNLIMITED_CONCURRENCY, rate_per_s
     return CreateJobRequest(job=job, request_id=request_id)
+
+
+def downgrade(request: CreateJobRequest) -> bool:
+    """Clears the settings that need level 6, and returns whether the request had any."""
+    present = [field.name for field, _ in request.job.ListFields() if field.name in _LEVEL_6_FIELDS]
+    for name in present:
+        request.job.ClearField(name)
+    return bool(present)

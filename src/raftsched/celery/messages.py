@@ -8,6 +8,8 @@ which a list of jobs previews. The body follows the first line break, in one of 
     ,⏎"base64":"gASV…"}           any other small body, such as a pickle
     }⏎ and the bytes              any other large body, since base64 would add a third
 
+A body with hidden arguments never has the first form, and has the last only after compression. That is no encryption.
+
 Only a Celery worker decodes a body, after it has checked `accept_content`.
 """
 
@@ -16,6 +18,7 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
+from kombu import compression
 from kombu.utils import json as kombu_json
 
 from raftsched.celery.protocol import CONTENT_TYPE
@@ -25,22 +28,26 @@ from raftsched.client.errors import InvalidField
 Message = dict[str, Any]
 
 _FIRST_HEADERS = ("id", "argsrepr", "kwargsrepr")
-_BASE64_MAX_BYTES = 32 * 1024
+_BASE64_MAX_BYTES, _HIDDEN_BASE64_MAX_BYTES = 32 * 1024, 2 * 1024 * 1024
 _JSON_BODY, _BASE64_BODY = b'"body":', b'"base64":'
 _encode_json = kombu_json.JSONEncoder(separators=(",", ":")).encode
 _JSON_CONTENT_TYPE = f"{CONTENT_TYPE}+json"
 
 
-def encode(message: Message) -> tuple[bytes, str]:
-    """Returns the payload and its content type."""
+def encode(message: Message, *, is_hidden: bool = False) -> tuple[bytes, str]:
+    """Returns the payload and its content type. With `is_hidden`, previews and searches cannot read the body."""
     body, headers = message["body"], message["headers"]
     body = body.encode(errors="surrogatepass") if isinstance(body, str) else bytes(body)
+    base64_max_bytes = _HIDDEN_BASE64_MAX_BYTES if is_hidden else _BASE64_MAX_BYTES
+    if is_hidden and len(body) > base64_max_bytes and not headers.get("compression"):
+        body, method = compression.compress(body, "zlib")
+        headers = headers | {"compression": method}
     fields = {"headers": {name: headers[name] for name in _FIRST_HEADERS if name in headers} | headers}
     fields |= {name: value for name, value in message.items() if name not in ("headers", "body")}
     head: bytes = _encode_json(fields).encode()
-    if message["content-type"] == "application/json" and not headers.get("compression"):
+    if message["content-type"] == "application/json" and not (is_hidden or headers.get("compression")):
         return b"%b,\n%b%b}" % (head[:-1], _JSON_BODY, body), _JSON_CONTENT_TYPE
-    if len(body) <= _BASE64_MAX_BYTES:
+    if len(body) <= base64_max_bytes:
         return b'%b,\n%b"%b"}' % (head[:-1], _BASE64_BODY, base64.b64encode(body)), _JSON_CONTENT_TYPE
     return b"%b\n%b" % (head, body), CONTENT_TYPE
 

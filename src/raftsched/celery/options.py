@@ -24,6 +24,12 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "queue_name_prefix": ((str,), "a string"),
     "token": ((str,), "a string"),
     "send_timeout": ((int, float), "a number of seconds"),
+    "fair_shares": ((bool,), "True or False"),
+    "priority_order": ((str,), "a string"),
+    "priority_steps": ((list, tuple, range, str), "a list of priorities"),
+    "queue_order_strategy": ((str,), "a string"),
+    "hide_arguments": ((bool,), "True or False"),
+    "keep_for": ((int, float), "a number of seconds"),
     "shared_rate_limits": ((bool,), "True or False"),
     "beat": ((bool,), "True or False"),
 }
@@ -35,12 +41,7 @@ _HARMLESS_OPTION = re.compile(
     r"|retry_policy|health_check_interval|max_connections|client_name|master_name|sentinel_kwargs|confirm_publish"
     r"|confirm_timeout|(read|write)_timeout|client_properties|polling_interval|wait_time_seconds|region"
 )
-_REFUSED_OPTIONS = {
-    "priority_steps": "belongs to Redis, where priority 0 runs first. Here 9 runs first: reverse the priorities, and "
-    "remove the option",
-    "queue_order_strategy": "cannot be honoured, because a worker serves its queues in turns: use priorities, of which "
-    "9 runs first, and remove the option",
-}
+_CHOICES = {"priority_order": ("redis", "rabbitmq"), "queue_order_strategy": ("round_robin", "priority", "sorted")}
 # The keys of `broker_use_ssl` for RabbitMQ. Those for Redis have the prefix "ssl_".
 _TLS_KEYS = ("ca_certs", "certfile", "keyfile")
 _NAMESPACE = re.compile(rf"[a-z0-9-]{{1,{limits.NAMESPACE_MAX_LENGTH}}}")
@@ -63,6 +64,17 @@ class Options:
     # The arguments of TlsFiles.
     tls_files: tuple[str, ...] | None = None
     send_timeout: float | None = None
+    # Whether the names of tasks share a queue's slot time. Otherwise its tasks start in their order.
+    fair_shares: bool = False
+    # "redis" or "rabbitmq", or empty if the application has not said which order it expects; see priorities.py.
+    priority_order: str = ""
+    priority_steps: tuple[int, ...] = (0, 3, 6, 9)
+    # Only "round_robin" suits a worker with several queues.
+    queue_order_strategy: str = "round_robin"
+    # Whether all messages count as having hidden arguments (hiding.py).
+    hide_arguments: bool = False
+    # The seconds for which a finished job is kept. 0 selects the cluster's retention, and None the default of jobs.py.
+    keep_for: float | None = None
     # Whether a task's `rate_limit` applies to all workers together.
     shared_rate_limits: bool = False
     # Whether workers register the entries of `beat_schedule` as schedules.
@@ -104,7 +116,10 @@ def read_options(url: str, transport_options: Mapping[str, Any], use_ssl: object
         if value is not None and name in _OWN_OPTIONS:
             own[name] = _checked(name, _typed(value, *_OWN_OPTIONS[name], field), field)
         elif value is not None:
-            _check_foreign_option(name, value, field, is_in_url=name in query)
+            _check_foreign_option(name, field, is_in_url=name in query)
+    # Only Redis has these two.
+    if "priority_steps" in own or own.get("queue_order_strategy", "round_robin") != "round_robin":
+        own.setdefault("priority_order", "redis")
     # These separated applications on Redis and SQS.
     if prefix := own.pop("global_keyprefix", "") + own.pop("queue_name_prefix", ""):
         own.setdefault("namespace", _valid_name(prefix, _NOT_IN_NAMESPACES, limits.NAMESPACE_MAX_LENGTH, "-"))
@@ -153,17 +168,27 @@ def _checked(name: str, value: Any, field: str) -> Any:
         raise InvalidField("must be 1–63 characters of [a-z0-9-]", field=field)
     if name == "send_timeout" and not value > 0:
         raise InvalidField("must be longer than 0 seconds", field=field)
-    return value
+    if name in _CHOICES and value not in _CHOICES[name]:
+        raise InvalidField(f"must be one of {', '.join(_CHOICES[name])}", field=field)
+    if name == "keep_for" and value and not limits.RETENTION_AGE_MIN_MS <= value * 1000 <= limits.RETENTION_AGE_MAX_MS:
+        raise InvalidField("must be from 1 second to 10 years, or 0 for the cluster's retention", field=field)
+    return _priority_steps(value, field) if name == "priority_steps" else value
 
 
-def _check_foreign_option(name: str, value: object, field: str, *, is_in_url: bool) -> None:
-    """Applications pass other brokers' options whatever the URL is, so only typos and a few others are refused."""
+def _priority_steps(value: Any, field: str) -> tuple[int, ...]:
+    description = "a list of priorities in ascending order, such as [0, 3, 6, 9]"
+    items = value.strip("[]").split(",") if isinstance(value, str) else value
+    steps = [_typed(item, (int,), description, field) for item in items]
+    if not steps or steps[0] < 0 or steps != sorted(steps):
+        raise InvalidField(f"must be {description}", field=field)
+    return tuple(steps)
+
+
+def _check_foreign_option(name: str, field: str, *, is_in_url: bool) -> None:
+    """Applications pass other brokers' options whatever the URL is, so only typos are refused."""
     if name in _KOMBU_OPTIONS or _HARMLESS_OPTION.fullmatch(name):
         return
-    if name in _REFUSED_OPTIONS:
-        if (name, value) != ("queue_order_strategy", "round_robin"):
-            raise InvalidField(_REFUSED_OPTIONS[name], field=field)
-    elif is_in_url or difflib.get_close_matches(name.lower(), _OWN_OPTIONS, 1, _MISSPELLING):
+    if is_in_url or difflib.get_close_matches(name.lower(), _OWN_OPTIONS, 1, _MISSPELLING):
         raise InvalidField(f"is unknown: the options are {', '.join(_OWN_OPTIONS)}", field=field)
 
 

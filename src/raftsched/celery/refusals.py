@@ -72,6 +72,16 @@ def check_queue_count(count: int) -> None:
         raise InvalidField(message, field="task_queues")
 
 
+def check_queue_order(strategy: str, count: int) -> None:
+    if count > 1 and strategy != "round_robin":
+        message = (
+            f"{strategy!r} cannot be honoured by a worker with several queues, which get equal shares of its slots. "
+            'Give the urgent queue workers of its own with -Q, or set "round_robin" to accept equal shares. Priorities '
+            "do not help, because they apply only within a queue"
+        )
+        raise InvalidField(message, field="broker_transport_options['queue_order_strategy']")
+
+
 def check_level(level: int) -> None:
     if level < levels.START_RECORDS:
         release = levels.RELEASE_OF_LEVEL[levels.START_RECORDS]

@@ -5,7 +5,7 @@ import math
 import time
 import uuid
 from collections.abc import Callable
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple, Protocol
 
 from amqp.protocol import queue_declare_ok_t
@@ -17,6 +17,7 @@ from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes, 
 from raftsched.celery.beat import service
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
+from raftsched.celery.declarations import LazyDeclaration
 from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, kombu_options, read_options
 from raftsched.client.errors import InvalidField, PermissionDenied
@@ -116,10 +117,21 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def _queue_bind(self, *_binding: object) -> None:
         """The base class calls this to store a binding in the broker."""
 
-    def queue_declare(self, queue: str = "", passive: bool = False, **_options: object) -> queue_declare_ok_t:
-        """A queue needs no creation. Only a passive declaration, which asks for the size, calls the cluster."""
-        size = self.connection.broker.size(queue) if passive else 0
-        return queue_declare_ok_t(queue or f"amq.gen-{uuid.uuid4()}", size, 0)
+    def queue_declare(
+        self, queue: str = "", passive: bool = False, **options: object
+    ) -> queue_declare_ok_t | LazyDeclaration:
+        """A queue needs no creation, so the cluster is called only for its length.
+
+        kombu's Queue, which passes `nowait`, declares itself before a send and ignores the length.
+        """
+        if not queue or self.connection.listener.has_queue(queue):
+            return queue_declare_ok_t(queue or f"amq.gen-{uuid.uuid4()}", 0, 0)
+        if "nowait" in options and not passive:
+            return LazyDeclaration(queue, partial(self.connection.broker.size, queue))
+        return queue_declare_ok_t(queue, self._size(queue), 0)
+
+    def _size(self, queue: str) -> int:
+        return self.connection.broker.size(queue)
 
     def queue_purge(self, queue: str, **_options: object) -> int:
         return 0 if self.connection.listener.has_queue(queue) else self.connection.broker.purge(queue)
@@ -136,7 +148,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         transport = self.connection
         try:
             if not transport.listener.has_queue(queue):
-                refusals.check_queue_count(len({queue, *transport.job_queues}))
+                refusals.check_queue_count(count := len({queue, *transport.job_queues}))
+                refusals.check_queue_order(transport.broker.options.queue_order_strategy, count)
                 transport.broker.check_access(queue)
         except (InvalidField, PermissionDenied) as error:
             if transport.feed is None or not transport.feed.is_serving:

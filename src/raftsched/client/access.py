@@ -50,6 +50,8 @@ class Identity:
     grant: Grant | None
     mode: AccessMode
     calls: tuple[str, ...]
+    # The cluster's level, or 0 from a node before 0.6.0.
+    level: int = 0
 
 
 @frozen(kw_only=True)

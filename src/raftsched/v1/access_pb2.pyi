@@ -152,18 +152,20 @@ class WhoAmIRequest(_message.Message):
     def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("caller", "grant", "mode", "calls", "index")
+    __slots__ = ("caller", "grant", "mode", "calls", "index", "level")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     GRANT_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    LEVEL_FIELD_NUMBER: _ClassVar[int]
     caller: _audit_pb2.Caller
     grant: Grant
     mode: AccessMode
     calls: _containers.RepeatedScalarFieldContainer[str]
     index: int
-    def __init__(self, caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., grant: _Optional[_Union[Grant, _Mapping]] = ..., mode: _Optional[_Union[AccessMode, str]] = ..., calls: _Optional[_Iterable[str]] = ..., index: _Optional[int] = ...) -> None: ...
+    level: int
+    def __init__(self, caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., grant: _Optional[_Union[Grant, _Mapping]] = ..., mode: _Optional[_Union[AccessMode, str]] = ..., calls: _Optional[_Iterable[str]] = ..., index: _Optional[int] = ..., level: _Optional[int] = ...) -> None: ...
 
 class SetAccessModeRequest(_message.Message):
     __slots__ = ("mode", "request_id")

@@ -48,6 +48,7 @@ COMMENTS = {
     'raftsched.v1.WhoAmIResponse.grant': 'Unset for a caller without a role.',
     'raftsched.v1.WhoAmIResponse.mode': 'The mode that applies to this caller at this node and port.',
     'raftsched.v1.WhoAmIResponse.calls': 'The calls that the caller may make, such as "PauseJob". A call may still be refused for its namespace, its queue or its arguments.',
+    'raftsched.v1.WhoAmIResponse.level': "The cluster's level, as this node knows it. Since 0.6.0.",
     'raftsched.v1.SetAccessModeRequest.mode': "ENFORCE needs an admin of all namespaces who can sign in at the called node, and who has not expired: through a grant, or through that node's admin token file.",
     'raftsched.v1.SetAccessModeRequest.request_id': 'Works like PauseJobRequest.request_id.',
     'raftsched.v1.Refusal': 'The refused calls of one caller to one method.',

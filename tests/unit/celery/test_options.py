@@ -87,8 +87,11 @@ def test_the_tls_files_may_have_the_names_for_rabbitmq_or_redis(prefix: str) -> 
         *(
             ({"broker_transport_options": {name: value}}, f"broker_transport_options[{name!r}]")
             for name, value in (
-                ("priority_steps", [0, 3]),
-                ("queue_order_strategy", "priority"),
+                ("priority_steps", [3, 0]),
+                ("priority_steps", "0,high"),
+                ("priority_order", "ascending"),
+                ("queue_order_strategy", "random"),
+                ("keep_for", 0.5),
                 ("namspace", "shop"),
                 ("namespace", "Shop"),
                 ("send_timeout", "soon"),

@@ -131,6 +131,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             grant=call.identity.grant,
             mode=access_pb2.AccessMode.Name(call.mode),
             calls=sorted(map(required_roles.call_name, allowed)),
+            level=self._gate.core.machine.level,
             index=self._gate.core.machine.committed_index,
         )
 
