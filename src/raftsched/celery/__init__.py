@@ -28,7 +28,9 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 | the helper      | `helper_process/`     | the session, the leases, and the relay of broadcasts                 |
 |                 | `beat/ticks.py`       | registering the schedules, and taking their ticks                    |
 | `celery beat`   | `beat/service.py`     | sending only under the lease, and only what has no schedule          |
+|                 | `beat/gaps.py`        | the runs that an entry's schedule does not cover                     |
 |                 | `beat/lease.py`       | competing for that lease                                             |
+|                 | `beat/beat_ticks.py`  | taking ticks as a worker does                                        |
 
 The *helper process* is a child of the Celery worker that runs an ordinary `Worker`. Celery's own process cannot: it
 forks at any time, which gRPC does not survive, and its solo and gevent pools would block the heartbeats.

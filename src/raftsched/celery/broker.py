@@ -6,6 +6,7 @@ The calls use the SDK's threadless client, so they work before and after a fork,
 import logging
 import time
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -36,6 +37,8 @@ from raftsched.model import levels, limits
 
 if TYPE_CHECKING:
     import grpc
+
+    from raftsched.client import Job, Occurrence
 
 logger = logging.getLogger(__name__)
 
@@ -134,12 +137,23 @@ class Broker:
     def receive(self, topics: Sequence[str], cursor: str, wait_s: float = 0.0) -> ReceivedBroadcasts:
         return self._call(lambda client: client.receive_broadcasts(topics, cursor, wait=wait_s))
 
-    def has_schedule(self, name: str) -> bool:
-        """Whether an unfinished job has this name. A paused one counts."""
+    def schedule(self, name: str) -> "Job | None":
+        """Returns the unfinished job with this name. A paused one counts."""
         try:
-            return not never_runs(self._call(lambda client: client.get_by_name(name, linearizable=True)))
+            job = self._call(lambda client: client.get_by_name(name, linearizable=True))
         except JobNotFound:
-            return False
+            return None
+        return None if never_runs(job) else job
+
+    def occurrences(self, job_id: int, start: datetime) -> "list[Occurrence]":
+        """Returns what has become of a schedule's ticks from `start` on, newest first."""
+
+        async def read(client: Client) -> "list[Occurrence]":
+            # The threadless client's listings yield whole pages.
+            pages: Any = client.occurrences(job_id, start=start, linearizable=True)
+            return [one async for page in pages for one in page]
+
+        return self._call(read)
 
     def size(self, queue: str) -> int:
         """Returns the number of the queue's jobs that are due and wait for a worker."""

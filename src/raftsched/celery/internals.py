@@ -338,13 +338,12 @@ def is_default_scheduler(scheduler: Any) -> bool:
     return name.replace(":", ".") in ("celery.beat.PersistentScheduler", "celery.beat.Scheduler")
 
 
-def beat_schedule(app: Celery) -> dict[str, Mapping[str, Any]]:
-    """Returns `beat_schedule`, with the entries that beat adds. Without a result backend, they would do nothing."""
+def default_entries(app: Celery) -> dict[str, Mapping[str, Any]]:
+    """Returns the entries that beat adds to `beat_schedule`. Without a result backend, they would do nothing."""
     scheduler = beat.Scheduler(app, lazy=True)
     if not isinstance(app.backend, DisabledBackend):
         scheduler.install_default_entries({})
-    defaults = {name: dict(entry, last_run_at=None) for name, entry in scheduler.schedule.items()}
-    return {**defaults, **app.conf.beat_schedule}
+    return {name: dict(entry, last_run_at=None) for name, entry in scheduler.schedule.items()}
 
 
 def beat_entry(app: Celery, name: str, fields: Mapping[str, Any]) -> BeatEntry:

@@ -32,6 +32,7 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "keep_for": ((int, float), "a number of seconds"),
     "shared_rate_limits": ((bool,), "True or False"),
     "beat": ((bool,), "True or False"),
+    "backend_cleanup": ((bool,), "True or False"),
 }
 # kombu reads these itself, when it connects.
 _KOMBU_OPTIONS = ("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout")
@@ -79,6 +80,8 @@ class Options:
     shared_rate_limits: bool = False
     # Whether workers register the entries of `beat_schedule` as schedules.
     beat: bool = True
+    # Whether they add Celery's cleanup of old results even if `beat_schedule` is empty.
+    backend_cleanup: bool = False
 
     def queue(self, name: str) -> str:
         """Returns the cluster's queue for one of Celery's. All namespaces share the queues, so each adds its name."""

@@ -1,4 +1,4 @@
-"""Reads a worker's `beat_schedule`, and sends the task of an entry whose schedule has ticked."""
+"""Reads `beat_schedule`, and sends the task of an entry whose schedule has ticked."""
 
 import logging
 import uuid
@@ -8,7 +8,7 @@ from typing import Any
 from celery import Celery
 
 from raftsched.celery import internals, sends
-from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.beat.translation import NeedsBeat, timing_of
 from raftsched.celery.internals import BeatEntry
 from raftsched.celery.options import Options
@@ -19,26 +19,38 @@ logger = logging.getLogger(__name__)
 
 
 class PlainEntries:
-    """The entries that a worker registers, as they are at its start.
+    """The entries that a worker or a beat registers, as they are at its start.
 
     Their jobs keep the default policies. After an outage only the latest tick runs, and a tick that waits for a worker
     stands for the later ones too. So an entry catches up once, as it does in beat.
+
+    With `is_beat`, it can also send the entries that it does not register. Workers with other settings may have
+    registered them, and beat's scheduler then leaves them to their schedules.
     """
 
-    def __init__(self, app: Celery, options: Options) -> None:
+    def __init__(self, app: Celery, options: Options, *, is_beat: bool = False) -> None:
         self._app = app
         self.names = Names(app.main, options)
-        # The jobs and the entries, by the name of the job.
+        # The jobs to register, and the entries that `send` knows, by the name of the job.
         self.schedules: dict[str, JobSpec] = {}
-        self._entries: dict[str, BeatEntry] = {}
+        self.entries: dict[str, BeatEntry] = {}
         # Why each of the other entries needs beat, by the entry's name.
         self.left_to_beat: dict[str, str] = {}
-        if options.beat and internals.is_default_scheduler(app.conf.beat_scheduler):
-            for name, fields in internals.beat_schedule(app).items():
+        self.registers = options.beat and internals.is_default_scheduler(app.conf.beat_scheduler)
+        if self.registers or is_beat:
+            for name, fields in self._read(options).items():
                 try:
                     self._add(str(name), fields)
                 except NeedsBeat as reason:
                     self.left_to_beat[name] = str(reason)
+
+    def _read(self, options: Options) -> dict[str, Mapping[str, Any]]:
+        # Receivers of `on_after_finalize` may add entries.
+        self._app.finalize()
+        own = dict(self._app.conf.beat_schedule or {})
+        # An application without entries may never have run beat, and may rely on its old results.
+        wants_cleanup = self.registers and bool(own or options.backend_cleanup)
+        return internals.default_entries(self._app) | own if wants_cleanup else own
 
     def _add(self, name: str, fields: Mapping[str, Any]) -> None:
         if " at 0x" in name:
@@ -49,23 +61,33 @@ class PlainEntries:
         except Exception as error:
             # Another scheduler, which only beat's command line names, may know further keys.
             raise NeedsBeat(f"the default scheduler cannot read it: {error!r}") from error
+        job = self.names.schedule(name)
+        self.entries[job] = entry
+        if not self.registers:
+            return
         if fields.get("last_run_at") is not None:
             raise NeedsBeat("it sets last_run_at")
-        job = self.names.schedule(name)
         about = {"entry": name, "task": str(entry.task)}
         self.schedules[job] = JobSpec(job, name=job, queue=self.names.queue, payload=about, **timing_of(entry.schedule))
-        self._entries[job] = entry
 
     def warn(self) -> None:
+        """Says what a worker runs, and what it does not. A worker's default log level shows nothing below warnings."""
+        if names := [self.entries[job].name for job in self.schedules]:
+            logger.warning(
+                "this worker sends these periodic tasks, even if no `celery beat` runs: %s.%s"
+                ' To turn that off, set "beat": False in broker_transport_options, or add ?beat=false to the URL',
+                ", ".join(map(repr, names)),
+                f" {CLEANUP} deletes the results that are older than result_expires." * (CLEANUP in names),
+            )
         for name, reason in self.left_to_beat.items():
             logger.warning("the entry %r of beat_schedule runs only while `celery beat` does, because %s", name, reason)
 
     def send(self, job: str, tick: str) -> Outcome:
-        """Sends an entry's task. A repeat of the tick, on any worker, has the same task id and makes no second job."""
+        """Sends an entry's task. A repeat of the tick, in any process, has the same task id and makes no second job."""
         task_id = str(uuid.uuid5(uuid.NAMESPACE_URL, f"{job}/{tick}"))
         try:
             with sends.repeatable(task_id):
-                internals.send_entry(self._app, self._entries[job], task_id)
+                internals.send_entry(self._app, self.entries[job], task_id)
         except Exception as error:  # noqa: BLE001 - Celery has logged it, and the tick fails with it
             return internals.failure(End.RETRIED, error)
         return Outcome(End.SUCCEEDED, f"sent {task_id}")

@@ -14,10 +14,12 @@ import os
 import socket
 import threading
 import time
+from collections.abc import Callable
 from datetime import timedelta
 
 from raftsched.celery import refusals
 from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.ticks import Ticks
 from raftsched.celery.options import Options
 from raftsched.client import Client, Context, RaftschedError, Retention, TlsFiles, Worker
 from raftsched.client.errors import JobFailed, JobNotFound, NodeTooOld
@@ -35,10 +37,12 @@ _CLOSE_TIMEOUT_S = 5.0
 class BeatLease:
     """Begins to compete at once. `scheduler` names the class of this process's scheduler.
 
+    The thread also runs the result of `new_ticks`, which gets the lease's Worker.
+
     A *term* is one uninterrupted period for which this process holds the lease. Its number is the fencing token.
     """
 
-    def __init__(self, options: Options, names: Names, scheduler: str) -> None:
+    def __init__(self, options: Options, names: Names, scheduler: str, new_ticks: Callable[[Worker], Ticks]) -> None:
         self._names, self._scheduler = names, scheduler
         self._worker = Worker(
             options.addresses,
@@ -51,6 +55,7 @@ class BeatLease:
             keep_output=False,
         )
         self._worker.handler(names.lease_handler)(self._hold)
+        self._ticks = new_ticks(self._worker)
         # Only the thread changes the next two, and then sets `_changed`: the handler's context during a term, and the
         # error that has ended the thread.
         self._holder: Context | None = None
@@ -101,12 +106,13 @@ class BeatLease:
         client = Client(worker.addresses, worker.namespace, credentials=worker.credentials, token=worker.token)
         async with client:
             serving, offering = asyncio.create_task(worker.serve()), asyncio.create_task(self._keep_job(client))
-            closing = asyncio.create_task(self._closing.wait())
-            done, _ = await asyncio.wait([serving, offering, closing], return_when=asyncio.FIRST_COMPLETED)
+            ticking, closing = asyncio.create_task(self._ticks.run()), asyncio.create_task(self._closing.wait())
+            done, _ = await asyncio.wait([serving, offering, ticking, closing], return_when=asyncio.FIRST_COMPLETED)
             offering.cancel()
             worker.stop()
+            self._ticks.stop()
             self._closing.set()
-            await serving
+            await asyncio.gather(serving, ticking)
             for task in done:
                 task.result()
 

@@ -6,6 +6,8 @@ from raftsched.celery.options import Options, application_of, handler_of
 
 # The queue of ticks and of beat's lease. It is apart from the tasks' queues, so that a backlog delays no tick.
 _QUEUE = "celery.beat"
+# The entry that beat adds by itself, which deletes old results.
+CLEANUP = "celery.backend_cleanup"
 
 
 class Names:
@@ -16,10 +18,12 @@ class Names:
         self.queue = options.queue(_QUEUE)
         # The owner of the schedules.
         self.application = application_of(self._main)
+        # An application that never owns a schedule.
+        self.bystander = application_of(f"{self._main}:beat")
         self.lease_handler = handler_of(f"beat-lease:{self._main}")
 
     def schedule(self, entry_name: str) -> str:
-        """Returns the name of an entry's job. It is its handler too, so only workers with that entry get ticks."""
+        """Returns the name of an entry's job. It is its handler too, so only a process with that entry gets ticks."""
         return handler_of(f"beat:{self._main}:{entry_name}")
 
     def last_run_key(self, entry_name: str) -> str:

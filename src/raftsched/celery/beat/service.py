@@ -12,11 +12,12 @@ import time
 import uuid
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from raftsched.celery import internals, sends
 from raftsched.celery.beat.entries import PlainEntries
-from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.gaps import SkippedTicks, was_due_before
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.internals import BeatEntry, BeatService
 from raftsched.client.messages.failure_reports import causes_of
@@ -59,19 +60,24 @@ class LeasedBeat:
     """
 
     def __init__(self, service: BeatService, broker: Broker) -> None:
-        # The import is late because it loads gRPC, which a worker's process must not have when it forks.
+        # The imports are late because they load gRPC, which a worker's process must not have when it forks.
+        from raftsched.celery.beat.beat_ticks import BeatTicks
         from raftsched.celery.beat.lease import BeatLease
 
         self._service, self._broker = service, broker
-        self._names = Names(service.app.main, broker.options)
-        self._lease = BeatLease(broker.options, self._names, service.scheduler_name)
+        self._entries = PlainEntries(service.app, broker.options, is_beat=True)
+        self._names = self._entries.names
+        is_default = internals.is_default_scheduler(service.scheduler_name)
+        new_ticks = partial(BeatTicks, service.app, self._entries, registers=is_default and self._entries.registers)
+        self._lease = BeatLease(broker.options, self._names, service.scheduler_name, new_ticks)
+        self._skipped = SkippedTicks(broker)
         # The scheduler's term; None if it has loaded before this object existed, until `_is_current` has decided.
         self._term: int | None = None
         # The identity of this scheduler's latest send, by the entry's name.
         self._sent: dict[str, str] = {}
         # The default scheduler keeps its last runs in a file, which other machines do not see. So they are stored in
         # the cluster too, and read before the first send of each term.
-        self._has_local_state = internals.is_default_scheduler(service.scheduler_name)
+        self._has_local_state = is_default
         self._needs_last_runs = self._has_local_state
 
     def begin(self) -> None:
@@ -85,7 +91,7 @@ class LeasedBeat:
             self._warn_of_schedules()
 
     def _warn_of_schedules(self) -> None:
-        if schedules := PlainEntries(self._service.app, self._broker.options).schedules:
+        if schedules := self._entries.schedules:
             message = "workers send %s, whatever this scheduler stores about them. To prevent that, set beat_scheduler"
             logger.warning(message, ", ".join(schedules))
 
@@ -102,7 +108,7 @@ class LeasedBeat:
             if self._service.is_stopping:
                 return False
         logger.info("beat holds its lease")
-        self._term, self._sent = term, {}
+        self._term, self._sent, self._skipped = term, {}, SkippedTicks(self._broker)
         self._service.load()
         self._needs_last_runs = self._has_local_state
         self._service.intercept(self._tick, self._send)
@@ -158,11 +164,7 @@ class LeasedBeat:
         identity = self._identity(entry)
         while self._is_current():
             try:
-                if self._broker.has_schedule(job := self._names.schedule(entry.name)):
-                    logger.info("beat leaves the entry %r to the cluster's schedule %s", entry.name, job)
-                    return None
-                with sends.repeatable(identity):
-                    result = apply_async(entry, *args, **kwargs)
+                result = self._send_uncovered(entry, identity, partial(apply_async, entry, *args, **kwargs))
                 self._store_last_run(entry.name)
             except Exception as error:
                 if not any(isinstance(one, BrokerUnavailable | LeaseLost) for one in (error, *causes_of(error))):
@@ -173,6 +175,23 @@ class LeasedBeat:
                 self._service.save()
                 return result
         self._service.take_back(entry)
+        return None
+
+    def _send_uncovered(self, entry: BeatEntry, identity: str, send: Callable[[], Any]) -> Any:
+        """Sends the runs of a due entry that no schedule covers. A repeat of the call creates no further jobs."""
+        job = self._broker.schedule(name := self._names.schedule(entry.name))
+        is_plain = self._has_local_state and name in self._entries.schedules
+        if job is None or (is_plain and was_due_before(entry, job)):
+            if is_plain:
+                logger.info("beat sends the entry %r, which was due before it had a schedule", entry.name)
+            with sends.repeatable(identity):
+                return send()
+        logger.info("beat leaves the entry %r to the cluster's schedule %s", entry.name, job.name)
+        for tick, tick_identity in self._skipped.find(job).items():
+            logger.info("beat sends the entry %r for its skipped tick of %s", entry.name, tick)
+            with sends.repeatable(tick_identity):
+                send()
+            self._skipped.mark_sent(job, tick)
         return None
 
     def _identity(self, entry: BeatEntry) -> str:

@@ -1,14 +1,18 @@
-"""Keeps a Celery worker's schedules registered, and passes their ticks to it. It runs in the helper process."""
+"""Keeps an application's schedules registered, and passes their ticks to a Celery worker or a beat.
+
+For a worker it runs in the helper process, and for a beat on the thread of its lease.
+"""
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.protocol import End, Outcome
-from raftsched.client import Context, JobSpec, RaftschedError, Snooze, Worker
+from raftsched.client import Client, Context, JobSpec, RaftschedError, Snooze, Worker
+from raftsched.client.errors import JobFinished, JobRunning
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.schedules import DENIED_ROUND_S, Registrar
 
@@ -30,6 +34,25 @@ class DeclaringWorker(Worker):
         return self.declared or super()._registrar()
 
 
+class EntryRegistrar(Registrar):
+    """Cancels Celery's cleanup once no running worker has it, together with a tick that waits.
+
+    The cluster would keep it dormant, like any other schedule. But workers of 0.5.0 have registered it unasked.
+    """
+
+    def __init__(self, names: Names, schedules: Mapping[str, JobSpec], application: str) -> None:
+        super().__init__(schedules, application, is_unique=True)
+        self._cleanup = names.schedule(CLEANUP)
+
+    async def _on_orphans(self, client: Client, names: set[str], /) -> None:
+        await super()._on_orphans(client, names - {self._cleanup})
+        if self._cleanup in names:
+            # Another worker has been quicker, or the next round tries again.
+            with contextlib.suppress(JobFinished, JobRunning):
+                await client.cancel(self._cleanup)
+                logger.info("schedule %s: cancelled, because no worker has it any more", self._cleanup)
+
+
 class _Question(NamedTuple):
     """A tick that was passed to the Celery worker."""
 
@@ -42,22 +65,24 @@ class Ticks:
 
     Only the event loop uses it. Invariant: that session is paused only while the Celery worker owes a call of `sent`,
     or has said that it takes no ticks.
+
+    `main` is the process's other session. It declares the schedules if it can, and otherwise this one does.
     """
 
-    def __init__(self, call_parent: Callable[..., None], declaring: DeclaringWorker) -> None:
+    def __init__(self, call_parent: Callable[..., None], main: Worker) -> None:
         self._call_parent = call_parent
-        self._declaring = declaring
-        self._worker = Worker(
-            declaring.addresses,
-            name=f"{declaring.name} (ticks)",
-            namespace=declaring.namespace,
-            credentials=declaring.credentials,
-            token=declaring.token,
+        self._worker = DeclaringWorker(
+            main.addresses,
+            name=f"{main.name} (ticks)",
+            namespace=main.namespace,
+            credentials=main.credentials,
+            token=main.token,
             concurrency=1,
             prefetch_limit=1,
             keep_output=False,
             grace=2 * _PATIENCE_S,
         )
+        self._declaring = main if isinstance(main, DeclaringWorker) else self._worker
         # `run` logs a refusal itself. The SDK's message would say that the whole worker has stopped.
         self._worker._is_in_run = True
         # The latest unreported tick of each schedule. If a blocked worker gets its tick back, the outcome is here.
@@ -75,7 +100,7 @@ class Ticks:
                 await self._worker.serve()
             except RaftschedError as error:
                 advice = f"allow it the queue {self._worker.queues[0]}, or set the transport option beat to False"
-                logger.error("this worker sends no periodic tasks: %s (%s)", advice, error)
+                logger.error("this process takes no ticks of periodic tasks: %s (%s)", advice, error)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._stopping.wait(), DENIED_ROUND_S)
 
@@ -85,9 +110,13 @@ class Ticks:
         self._worker.stop()
 
     def on_schedule(self, names: Names, schedules: Mapping[str, JobSpec]) -> None:
-        self._declaring.declared = Registrar(schedules, names.application, is_unique=True)
-        self._worker.queues = (names.queue,)
-        for name in schedules:
+        self.prepare(EntryRegistrar(names, schedules, names.application), names.queue, schedules)
+
+    def prepare(self, registrar: Registrar, queue: str, jobs: Iterable[str]) -> None:
+        """Sets what to declare, and the schedules whose ticks to take."""
+        self._declaring.declared = registrar
+        self._worker.queues = (queue,)
+        for name in jobs:
             self._worker.handler(name)(self._pass_on)
             self._may_begin.set()
 

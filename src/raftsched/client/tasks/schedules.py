@@ -154,10 +154,14 @@ class Registrar:
         if response.wants_tasks and not with_tasks:
             return await self._sync(client, session, with_tasks=True)
         self._is_starting &= response.wants_tasks
-        for name in sorted({*response.orphans} - self._orphans):
+        await self._on_orphans(client, {*response.orphans})
+        return [from_message(Ensured, result, job=None) for result in response.results]
+
+    async def _on_orphans(self, _client: Client, names: set[str], /) -> None:
+        """Takes the schedules that no running worker has, but that the cluster keeps."""
+        for name in sorted(names - self._orphans):
             self._orphans.add(name)
             logger.warning(NO_TASK_WARNING, name)
-        return [from_message(Ensured, result, job=None) for result in response.results]
 
     def _task_set(self, namespace: str) -> apply_pb2.TaskSet:
         return build(

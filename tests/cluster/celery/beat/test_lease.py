@@ -145,6 +145,6 @@ def test_embedded_and_detached_beats_take_turns(new_shop: NewShop, node: Cluster
         os.kill(worker.pid, signal.SIGTERM)
         until(lambda: turns(shop) == [embedded, detached.pid] and not worker.alive)
         assert worker.exit_code == 0
-        assert set(senders(shop, "plain")) <= {worker.pid, embedded}
+        assert set(senders(shop, "plain")) <= {worker.pid, embedded, detached.pid}
     finally:
         detached.kill()

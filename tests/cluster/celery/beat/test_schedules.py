@@ -1,8 +1,10 @@
 """Plain entries, which workers register as schedules."""
 
+import asyncio
 import itertools
 import os
 import signal
+import threading
 from contextlib import closing
 from pathlib import Path
 
@@ -13,7 +15,7 @@ from celery.schedules import crontab, schedule
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import End
-from raftsched.client import ExecutionState, JobState, Role, SyncClient, TlsFiles
+from raftsched.client import Context, ExecutionState, JobState, Role, Snooze, SyncClient, TlsFiles, Worker
 from tests.cluster.celery.beat.support import (
     every,
     senders,
@@ -28,6 +30,53 @@ from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
 from tests.waiting import until
+
+
+def assert_each_tick_was_sent_once(shop: Shop, entry: str, at_least: int) -> int:
+    """Pauses the schedule, and returns the number of its messages. Beat names the others that it has sent."""
+    count = len(settled_ticks(shop, entry, at_least))
+
+    def others() -> int:
+        logs = "".join(one.log_path.read_text() for one in shop.processes if one.name.startswith("beat"))
+        assert "Message Error" not in logs
+        return logs.count(f"beat sends the entry {entry!r}")
+
+    until(lambda: len(sent(shop, entry)) == count + others(), "each tick has one message")
+    ids = [headers["id"] for headers in sent(shop, entry)]
+    assert len(set(ids)) == len(ids)
+    return len(ids)
+
+
+def test_beat_fills_the_queue_without_workers_even_while_one_is_stuck_with_a_tick(
+    new_shop: NewShop, node: Cluster
+) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "plain"))
+    beat = start_beat(shop)
+    wait_logged(beat, "leaves the entry 'plain'")
+    until(lambda: ticks(shop, "plain") and sent(shop, "plain"), "beat takes ticks")
+
+    name, is_held, is_released = "beat:shop:plain", threading.Event(), threading.Event()
+    stuck = Worker(list(node.addresses.values()), namespace=shop.namespace, queues=[f"{shop.namespace}.celery.beat"])
+
+    @stuck.handler(name)
+    def hold(_context: Context) -> None:
+        is_held.set()
+        is_released.wait()
+        stuck.reconfigure(concurrency=0)
+        raise Snooze(0)
+
+    thread = threading.Thread(target=asyncio.run, args=[stuck.serve()])
+    thread.start()
+    try:
+        until(is_held.is_set, "the other worker holds a tick")
+        wait_logged(beat, "for its skipped tick", times=2)
+    finally:
+        is_released.set()
+        stuck.stop()
+        thread.join()
+    assert_each_tick_was_sent_once(shop, "plain", 2)
+    assert set(senders(shop, "plain")) == {beat.pid}
+    assert beat.terminate() == 0
 
 
 def test_a_schedule_on_two_machines_and_a_leftover_beat_sends_one_task_for_each_tick(
@@ -46,10 +95,8 @@ def test_a_schedule_on_two_machines_and_a_leftover_beat_sends_one_task_for_each_
     until(lambda: len(sent(shop, "plain")) >= 5 and sent(shop, "fast"))
     shop.release(*held)
 
-    count = len(settled_ticks(shop, "plain", 5))
-    shop.wait_started("plain", times=count)
-    assert len({headers["id"] for headers in sent(shop, "plain")}) == len(sent(shop, "plain")) == count
-    assert set(senders(shop, "plain")) <= {worker.pid for worker in workers}
+    shop.wait_started("plain", times=assert_each_tick_was_sent_once(shop, "plain", 5))
+    assert set(senders(shop, "plain")) <= {beat.pid, *(worker.pid for worker in workers)}
     assert set(senders(shop, "fast")) == {beat.pid}
     wait_logged(workers[0], "the entry 'fast' of beat_schedule runs only while `celery beat` does")
 
@@ -129,7 +176,9 @@ def test_beat_takes_over_once_workers_no_longer_register(new_shop: NewShop, node
     shop.settings["broker_transport_options"]["beat"] = False
     shop.start_worker()
     beat = start_beat(shop)
-    until(lambda: senders(shop, "plain")[-1] == beat.pid, "beat sends the entry", 60)
+    until(lambda: shop.client.get("beat:shop:plain").state is JobState.CANCELLED, "the schedule is removed", 60)
+    before = len(sent(shop, "plain"))
+    until(lambda: senders(shop, "plain")[before:][:2] == [beat.pid] * 2, "beat sends the entry")
 
 
 @pytest.mark.soak
@@ -143,7 +192,11 @@ def test_a_scheduler_on_the_command_line_leaves_the_plain_entries_to_workers(
     beat = start_beat(shop, "-S", "django")
     wait_logged(beat, "set beat_scheduler")
     wait_logged(beat, "leaves the entry 'plain'", times=3)
-    assert (set(senders(shop, "plain")), set(senders(shop, "fast"))) == ({worker.pid}, {beat.pid})
+    assert set(senders(shop, "fast")) == {beat.pid}
+    assert worker.terminate() == 0
+    before = len(sent(shop, "plain"))
+    until(lambda: senders(shop, "plain")[before:][:2] == [beat.pid] * 2, "beat takes the ticks")
+    assert_each_tick_was_sent_once(shop, "plain", 3)
     wait_logged(start_beat(shop), "stop the wrong one")
 
 

@@ -34,7 +34,9 @@ def test_entries_become_jobs_with_their_names_and_the_others_are_named(caplog: p
     assert (hourly.name, hourly.handler, hourly.queue) == ("beat:shop:hourly", "beat:shop:hourly", "eu.celery.beat")
     assert nightly.handler.startswith("beat:shop:nightly_report-")
     entries.warn()
-    fast, stamp, described = caplog.messages
+    announcement, fast, stamp, described = caplog.messages
+    assert "'hourly', 'Nightly report'." in announcement
+    assert '"beat": False' in announcement
     assert "'fast'" in fast
     assert "celery beat" in fast
     assert "pass a name" in stamp
@@ -42,9 +44,26 @@ def test_entries_become_jobs_with_their_names_and_the_others_are_named(caplog: p
 
 
 def test_the_cleanup_is_registered_for_a_backend_that_needs_it(tmp_path: Path) -> None:
-    cleanup = ["beat:shop:celery.backend_cleanup"]
+    cleanup, asking = ["beat:shop:celery.backend_cleanup"], Options(("a:7100",), backend_cleanup=True)
     for backend, names in [("cache+memory://", []), (None, []), (f"file://{tmp_path}", cleanup)]:
-        assert [*PlainEntries(new_app(result_backend=backend, beat_schedule={}), OPTIONS).schedules] == names
+        assert [*PlainEntries(new_app(result_backend=backend, beat_schedule={}), asking).schedules] == names
+
+
+def test_the_cleanup_is_added_only_to_a_schedule_of_the_applications_own(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    plain, late = (new_app(result_backend=f"file://{tmp_path}", beat_schedule={}) for _ in range(2))
+    late.on_after_finalize.connect(lambda **_: late.add_periodic_task(60, late.signature("a"), name="a"), weak=False)
+    entries = PlainEntries(plain, OPTIONS)
+    entries.warn()
+    assert (entries.schedules, caplog.messages) == ({}, [])
+    entries = PlainEntries(late, OPTIONS)
+    entries.warn()
+    assert [*entries.schedules] == ["beat:shop:celery.backend_cleanup", "beat:shop:a"]
+    assert "deletes the results" in caplog.text
+    # A beat that registers nothing sends the application's own entries only.
+    bystander = PlainEntries(late, Options(("a:7100",), beat=False), is_beat=True)
+    assert (bystander.schedules, [*bystander.entries]) == ({}, ["beat:shop:a"])
 
 
 def test_nothing_is_registered_with_another_scheduler_or_without_the_option() -> None:

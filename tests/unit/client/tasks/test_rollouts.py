@@ -13,13 +13,15 @@ from typing import Any
 import pytest
 
 from raftsched.api.apply import rollout
-from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.names import CLEANUP, Names
+from raftsched.celery.beat.ticks import EntryRegistrar
 from raftsched.celery.options import Options
 from raftsched.client import (
     AccessMode,
     BulkKind,
     CatchUpPolicy,
     Client,
+    ExecutionState,
     InvalidField,
     JobSpec,
     JobState,
@@ -311,6 +313,33 @@ async def test_only_its_own_applications_beat_ends_a_dormant_entry(
     fleet.open_session({Names(beat, Options(())).lease_handler: None})
     await fleet.wait(20)
     assert (await fleet.client.get(job.id)).state is state
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["upgrade", "old worker last"])
+async def test_celerys_cleanup_is_cancelled_with_its_waiting_tick_after_its_last_worker(
+    fleet: Fleet, order: int
+) -> None:
+    names = Names("shop", Options(()))
+    code: Code = {(name := names.schedule(CLEANUP)): 1}
+    old = Running(code, registrar(code, names.application, every=3_600), fleet.open_session(code), votes=False)
+    new = Running({}, EntryRegistrar(names, {}, names.application), fleet.open_session({}), votes=False)
+    fleet.workers += [old, new][::order]
+    await fleet.wait(40)
+    assert [one.action async for one in fleet.client.audit()] == ["job.create"]
+    fleet.stop(old)
+    await fleet.client.trigger(name)
+    fleet.core.now_ms += 2 * GRACE_MS
+    fleet.core.apply(Command(tick={"limit": 100}))
+    await fleet.run_round(new)
+    assert (job := await fleet.client.get(name)).state is JobState.CANCELLED
+    assert [one.state async for one in fleet.client.executions(job.id)] == [ExecutionState.CANCELLED]
+    writes = fleet.core.submitted
+    await fleet.wait(20)
+    assert fleet.core.submitted == writes
+
+    fleet.workers.append(Running(code, old.registrar, fleet.open_session(code), votes=False))
+    await fleet.wait(EVERY_S)
+    assert (await fleet.client.get(name)).state is JobState.SCHEDULED
 
 
 async def test_a_changed_cron_runs_each_tick_once(fleet: Fleet) -> None:
