@@ -12,11 +12,13 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 class SharedSource(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        if version == "editable":
-            return
         root = Path(self.root)
         is_source_archive = (root / "PKG-INFO").exists()
         package = root / "raftsched" if is_source_archive else root.parents[1] / "src" / "raftsched"
+        for name in self.config["top-level-files"]:
+            build_data["force_include"][str(package.parent / name)] = name
+        if version == "editable":
+            return
         for pattern in self.config["files"]:
             if not (paths := sorted(package.glob(pattern))):
                 raise FileNotFoundError(f"{package} has no {pattern}; build in a whole clone, or from a source archive")

@@ -14,7 +14,6 @@ Only a process's own settings are registered. An API caller who could register t
 """
 
 import base64
-import html
 import json
 import re
 from collections import deque
@@ -37,6 +36,8 @@ _ROUTE_NAME = re.compile(r"[a-z_.-]{0,19}")
 # Separates a name from its value in a query, a header, JSON or a Python dict. The quotes may be escaped. It
 # does not match before a JSON number, which a mask would turn into invalid JSON.
 _ASSIGNS = r"""(?:\s*[:=]\s*[\\"']*|\\*["']\s*[:,]\s*\[?\\*["'])"""
+# What `html.escape` replaces. Importing that module would slow every program's first call.
+_IN_HTML = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
@@ -119,7 +120,7 @@ def _escapes(character: str) -> str:
     in_url = "".join(f"%(?:25)*{byte:02x}" for byte in character.encode(errors="replace"))
     escapes = rf"{in_url}|\\{{1,4}}u{code:04x}|&#x0*{code:x};|&#0*{code};"
     backslashes = r"\\{0,4}" if character in "/\"'" else ""
-    plain = "|".join(map(re.escape, dict.fromkeys((html.escape(character), character))))
+    plain = "|".join(map(re.escape, dict.fromkeys((character.translate(_IN_HTML), character))))
     return f"(?i:{escapes})|{backslashes}(?:{plain})"
 
 
@@ -168,7 +169,7 @@ def written_forms(secret: str) -> set[bytes]:
     in_json = json.dumps(secret)[1:-1], json.dumps(secret, ensure_ascii=False)[1:-1]
     in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)
     in_shells = secret.replace("'", r"'\''"), secret.replace("'", "'\"'\"'")
-    texts = secret, *in_json, in_json[0].replace("/", r"\/"), *in_urls, *in_shells, html.escape(secret)
+    texts = secret, *in_json, in_json[0].replace("/", r"\/"), *in_urls, *in_shells, secret.translate(_IN_HTML)
     forms = {text.encode(errors="surrogateescape") for text in (*texts, repr(secret)[1:-1])}
     return forms | set(_in_base64(encoded)) if len(encoded) >= 6 else forms
 
@@ -352,7 +353,7 @@ def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterato
     in_json, encoded = json.dumps(secret)[1:-1], secret.encode(errors="replace")
     in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)
     in_strings = in_json, in_json.replace("/", r"\/"), repr(secret)[1:-1]
-    for text in (secret, secret.lower(), html.escape(secret), *in_urls, *in_strings):
+    for text in (secret, secret.lower(), secret.translate(_IN_HTML), *in_urls, *in_strings):
         yield _Spelling(text, needed_label, max(_WORD.findall(text), key=len, default=""))
 
 

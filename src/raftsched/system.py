@@ -25,9 +25,8 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if sys.platform != "win32":
     import fcntl
@@ -235,6 +234,25 @@ if TYPE_CHECKING:
         PipeEnd = connection.Connection[Any, Any]
 
 
+@contextlib.contextmanager
+def signals_deferred() -> Iterator[None]:
+    """Delays Python's signal handlers until the end of the block, which must be short and must not wait.
+
+    It surrounds the import of a library, which may stay unusable if a handler raises in the middle of it. A signal that
+    the system delivers to another thread is not delayed, and neither is any on Windows.
+    """
+    if sys.platform == "win32":
+        yield
+        return
+    handled = [number for number in range(1, signal.NSIG) if callable(signal.getsignal(number))]
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, handled)
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
 def register_at_fork(**hooks: Callable[[], object]) -> None:
     """Like `os.register_at_fork`. Windows cannot fork, so it needs no hooks."""
     if sys.platform != "win32":
@@ -376,8 +394,7 @@ def set_batch_scheduling(threads: Iterator[int], is_on: bool) -> None:
 # Users
 
 
-@dataclass(frozen=True)
-class Account:
+class Account(NamedTuple):
     """A user of this machine."""
 
     name: str

@@ -101,7 +101,8 @@ def _load(kind: str) -> None:
     # Collections would take a quarter of the time, and free little.
     gc.disable()
     if kind == "script":
-        importlib.import_module("raftsched.client")
+        importlib.import_module("raftsched.client.sync")
+        importlib.import_module("raftsched.client.context")
     else:
         importlib.import_module(MAIN).main.commands.get(kind)
         # Each fork runs the MAIN module again as `__main__`, and runpy warns if it is already imported.

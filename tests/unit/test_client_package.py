@@ -65,7 +65,7 @@ def unguarded_imports(nodes: list[ast.AST]) -> Iterator[str]:
         match node:
             case ast.Expr(ast.Call(ast.Name("require_server"))):
                 return
-            case ast.With([ast.withitem(ast.Call(ast.Name("needing_extra")))]):
+            case ast.With([*_, ast.withitem(ast.Call(ast.Name("needing_extra")))]):
                 pass
             case ast.Try(handlers=[ast.ExceptHandler(ast.Name("ImportError" | "ModuleNotFoundError"))]):
                 yield from unguarded_imports([*node.handlers, *node.orelse, *node.finalbody])

@@ -152,7 +152,7 @@ def objection(layer: str, name: str) -> str | None:
 
 def test_layers_import_downwards_only() -> None:
     violations = []
-    for path in own_python_files("src"):
+    for path in own_python_files("src/raftsched"):
         layer = path.relative_to(PACKAGE).parts[0]
         if path.parent == PACKAGE or layer in {"v1", "internal"}:
             continue

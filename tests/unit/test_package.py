@@ -1,6 +1,8 @@
 """The package as users get it: the source archive, the wheel built from it, its dependencies and its top level."""
 
+import ast
 import importlib.metadata
+import inspect
 import os
 import subprocess
 import sys
@@ -67,7 +69,9 @@ def test_the_source_archive_holds_every_committed_file(sdist: Path) -> None:
 
 def test_the_wheel_holds_the_package_and_the_licence(wheel: Path) -> None:
     metadata = wheel / f"raftsched-{VERSION}.dist-info"
-    assert set(wheel.iterdir()) == {wheel / "raftsched", metadata}
+    assert set(wheel.iterdir()) == {
+        wheel / name for name in ("raftsched", "_raftsched_kombu.py", "raftsched_kombu.pth", metadata)
+    }
     assert not files_in(ROOT / "src" / "raftsched") - files_in(wheel / "raftsched")
     assert {"index.html", "main.js", "lib/dom.js", "styles/theme.css"} <= files_in(wheel / "raftsched" / "dashboard")
     assert (metadata / "licenses" / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
@@ -90,6 +94,13 @@ def test_the_top_level_gives_the_version_and_the_classes_of_the_sdk() -> None:
         if isinstance(getattr(client, name), type):
             assert getattr(raftsched, name) is getattr(client, name)
     assert not hasattr(raftsched, "Clint")
+
+
+def test_the_lazy_exports_are_those_that_type_checkers_see() -> None:
+    imports = [node for node in ast.walk(ast.parse(inspect.getsource(client))) if isinstance(node, ast.ImportFrom)]
+    typed = {alias.name: node.module for node in imports for alias in node.names if alias.name in client.__all__}
+    assert typed == {name: f"raftsched.client.{module}" for name, module in client._MODULE_OF.items()}
+    assert sorted(typed) == sorted(client.__all__)
 
 
 def test_client_keeps_its_first_import_path() -> None:

@@ -1,7 +1,6 @@
 """Makes a cluster the broker of an unchanged Celery application; see docs/from-celery.md.
 
     broker_url = "raftsched://a:7100/b:7100/c:7100"
-    broker_transport = "raftsched.celery:Transport"
 
 A task's message is a job, whose handler is the task's name. Remote control and events are broadcasts, which stay out of
 the Raft log. Retries, chains and chords remain Celery's own, with the application's result backend.
@@ -17,9 +16,11 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `broadcasts.py`       | listening for control commands, their replies and events             |
 |                 | `revokes.py`          | the stored form of a revoke                                          |
 |                 | `refusals.py`         | the releases and settings that are refused                           |
-|                 | `internals.py`        | all use of Celery's undocumented parts                               |
+|                 | `joining.py`          | finding the workers and beats that use the transport                 |
+|                 | `sender_internals.py` | the undocumented parts of Celery that every process needs            |
 |                 | `beat/names.py`       | the names of schedules, of their queue, and of beat's lease          |
 | `celery worker` | `bootstep.py`         | joining the worker's start, event loop and shutdown                  |
+|                 | `internals.py`        | all other use of Celery's undocumented parts                         |
 |                 | `intake.py`           | the way of a job from its lease to the pool, and its outcome         |
 |                 | `lookahead.py`        | how many tasks to claim before a slot is free                        |
 |                 | `helper.py`           | starting the helper process; `protocol.py` has what the two say      |
@@ -38,6 +39,7 @@ forks at any time, which gRPC does not survive, and its solo and gevent pools wo
 
 from typing import TYPE_CHECKING, Any
 
+from raftsched import system
 from raftsched.installation import needing_extra
 
 if TYPE_CHECKING:
@@ -50,6 +52,7 @@ def __getattr__(name: str) -> Any:
     """The import is lazy, so that the helper process starts without Celery."""
     if name != "Transport":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    with needing_extra("The Celery transport", "celery"):
+    # This is part of a first send, which a program may end with an alarm, and then repeat.
+    with system.signals_deferred(), needing_extra("The Celery transport", "celery"):
         from raftsched.celery.transport import Transport
     return Transport

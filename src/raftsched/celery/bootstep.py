@@ -1,16 +1,12 @@
-"""Adds the intake to every Celery worker that uses this transport, so that an application needs no further setting.
-
-Celery imports the transport before it sends the signal `worker_init`, and reads the application's bootsteps afterwards.
-"""
+"""Ties the intake to a Celery worker's start, event loop and shutdown. joining.py adds this step."""
 
 from typing import Any
 
-from celery import bootsteps, signals
+from celery import bootsteps
 
 from raftsched.celery import refusals
 from raftsched.celery.intake import Intake
 from raftsched.celery.internals import WorkerConsumer
-from raftsched.celery.options import SCHEME
 
 
 class IntakeStep(bootsteps.StartStopStep):  # type: ignore[misc]
@@ -39,16 +35,3 @@ class IntakeStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def shutdown(self, _consumer: WorkerConsumer) -> None:
         self._intake.close()
-
-
-def install() -> None:
-    signals.worker_init.connect(_add_step)
-
-
-def _add_step(sender: Any, **_signal: object) -> None:
-    steps = sender.app.steps["consumer"]
-    with sender.app.connection_for_read() as connection:
-        if getattr(connection.get_transport_cls(), "driver_type", "") == SCHEME:
-            steps.add(IntakeStep)
-        else:
-            steps.discard(IntakeStep)

@@ -1,24 +1,25 @@
 """Makes an application's calls to its cluster: sends, broadcasts, revokes and purges.
 
-The calls use the SDK's threadless client, so they work before and after a fork, and under gevent.
+The calls use the SDK's threadless client, so they work before and after a fork, and under gevent. A process's first
+send has to import this module, so it imports only the parts of the SDK that a send needs; see test_first_send.py.
 """
 
 import logging
 import time
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from functools import cache, partial
+from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from celery import Celery, current_task
 from celery.utils.time import rate
 
-from raftsched.celery import internals, jobs
-from raftsched.celery.helper import Helper
+from raftsched.celery import jobs, sender_internals
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options
-from raftsched.client import AccessMode, Broadcast, BulkKind, Client, ReceivedBroadcasts
-from raftsched.client.calls.waiting import never_runs
+from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
+from raftsched.client.calls.broadcast_calls import BroadcastCalls
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import (
     DisksNearlyFull,
     IdempotencyConflict,
@@ -30,15 +31,17 @@ from raftsched.client.errors import (
     Unavailable,
     UnknownName,
 )
-from raftsched.client.tasks.connection import Calls, Connected
+from raftsched.client.tasks.connection import Calls, Connected, Part
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
 from raftsched.model import levels, limits
+from raftsched.v1.access_pb2 import WhoAmIRequest, WhoAmIResponse
 
 if TYPE_CHECKING:
     import grpc
 
-    from raftsched.client import Job, Occurrence
+    from raftsched.celery.helper import Helper
+    from raftsched.client import Client, Job, Occurrence
 
 logger = logging.getLogger(__name__)
 
@@ -75,11 +78,11 @@ class Broker:
     @property
     def apps(self) -> list[Celery]:
         """The applications that use this broker. kombu does not tell a transport for which of them it works."""
-        return internals.apps_with_broker(self.url)
+        return sender_internals.apps_with_broker(self.url)
 
     def check_connection(self) -> None:
         try:
-            level = self._call(Client.who_am_i, is_patient=True).level
+            level = self._call(_who_am_i, ClientPart, is_patient=True).level
         except Unauthenticated as error:
             error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
             raise
@@ -87,12 +90,14 @@ class Broker:
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
-        identity, name = self._call(Client.who_am_i), self.options.queue(queue)
+        from raftsched.client.access import AccessMode
+
+        identity, name = self._call(lambda client: client.who_am_i()), self.options.queue(queue)
         if identity.mode is AccessMode.ENFORCE and identity.grant and not {"*", name} & {*identity.grant.queues}:
             raise PermissionDenied(f"The grant {identity.grant.name} lacks the queue {name}: add that queue, or '*'.")
 
     def cluster_level(self) -> int:
-        return self._call(Client.status).level
+        return self._call(lambda client: client.status()).level
 
     def send(self, message: Message, queue: str, request_id: str) -> bool:
         """Creates the message's job, once for each `request_id`. Returns False if another message has used that id."""
@@ -103,7 +108,7 @@ class Broker:
             jobs.downgrade(request)
         while True:
             try:
-                self._call(lambda client: client._create(request, id_only=True), is_patient=True)
+                self._call(lambda client: client._create(request, id_only=True), ClientPart, is_patient=True)
             except NodeTooOld:
                 if not jobs.downgrade(request):
                     raise
@@ -122,23 +127,25 @@ class Broker:
 
     def put_keys(self, values: Mapping[str, bytes]) -> None:
         """Stores dedup keys for as long as the cluster allows."""
-        self._call(partial(Client.put_keys, values=values, keep=limits.DEDUP_KEEP_MAX_MS / 1000), is_patient=True)
+        self._call(lambda client: client.put_keys(values, keep=limits.DEDUP_KEEP_MAX_MS / 1000), is_patient=True)
 
     def get_key(self, key: str) -> bytes | None:
-        return self._call(partial(Client.get_key, key=key))
+        return self._call(lambda client: client.get_key(key))
 
     def publish(self, topic: str, data: bytes) -> None:
         """Sends a broadcast. A worker leaves that to its helper, so that an outage does not block its event loop."""
         if self.helper is not None and self.helper.is_usable:
             self.helper.call("publish", topic, data)
         else:
-            self._call(lambda client: client.publish_broadcasts([Broadcast(topic, data)]))
+            self._call(lambda client: client.publish_broadcasts([Broadcast(topic, data)]), BroadcastCalls)
 
     def receive(self, topics: Sequence[str], cursor: str, wait_s: float = 0.0) -> ReceivedBroadcasts:
-        return self._call(lambda client: client.receive_broadcasts(topics, cursor, wait=wait_s))
+        return self._call(lambda client: client.receive_broadcasts(topics, cursor, wait=wait_s), BroadcastCalls)
 
     def schedule(self, name: str) -> "Job | None":
         """Returns the unfinished job with this name. A paused one counts."""
+        from raftsched.client.calls.waiting import never_runs
+
         try:
             job = self._call(lambda client: client.get_by_name(name, linearizable=True))
         except JobNotFound:
@@ -148,7 +155,7 @@ class Broker:
     def occurrences(self, job_id: int, start: datetime) -> "list[Occurrence]":
         """Returns what has become of a schedule's ticks from `start` on, newest first."""
 
-        async def read(client: Client) -> "list[Occurrence]":
+        async def read(client: "Client") -> "list[Occurrence]":
             # The threadless client's listings yield whole pages.
             pages: Any = client.occurrences(job_id, start=start, linearizable=True)
             return [one async for page in pages for one in page]
@@ -164,6 +171,8 @@ class Broker:
 
     def purge(self, queue: str) -> int:
         """Cancels the queue's Celery jobs that no worker has leased, and returns their number."""
+        from raftsched.client.bulk_actions import BulkKind
+
         where: dict[str, Any] = {"queue": self.options.queue(queue), "labels": jobs.LABELS}
         try:
             action = self._call(lambda client: client.create_bulk_action(BulkKind.CANCEL_JOBS, **where))
@@ -172,12 +181,15 @@ class Broker:
             return 0
         return self._call(lambda client: client.wait_bulk_action(action.id)).changed
 
-    def _call(self, calls: Calls[T], *, is_patient: bool = False) -> T:
-        """Calls within the send timeout. With `is_patient`, a running task tries for longer."""
+    def _call(self, calls: Calls[T], part: Part = None, *, is_patient: bool = False) -> T:
+        """Calls within the send timeout. With `is_patient`, a running task tries for longer.
+
+        Without a `part`, the first call imports the whole Client.
+        """
         deadline_s, has_warned = time.monotonic() + _TASK_PATIENCE_S, False
         while True:
             try:
-                return self._cluster._send(calls)
+                return self._cluster._send(calls, part=part)
             except (Unavailable, DisksNearlyFull) as error:
                 if not (is_patient and _is_in_task() and time.monotonic() < deadline_s):
                     if isinstance(error, DisksNearlyFull):
@@ -190,6 +202,10 @@ class Broker:
 
 
 broker_for = cache(Broker)
+
+
+async def _who_am_i(client: ClientPart) -> WhoAmIResponse:
+    return await client._call(lambda stubs: stubs.access.WhoAmI, WhoAmIRequest())
 
 
 def _is_in_task() -> bool:

@@ -1,10 +1,9 @@
 """The adapter's use of those parts of Celery that its manual does not promise to keep.
 
 A new release of Celery is supported once this file has been checked against it, and Celery's own tests pass; see
-docs/testing.md. Celery's worker is imported lazily, because a process that only sends does not load it.
+docs/testing.md. A process that only sends does not import this file, but sender_internals.py.
 """
 
-import inspect
 import traceback
 import uuid
 from collections.abc import Callable, Mapping
@@ -13,7 +12,7 @@ from functools import partial, wraps
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
-from celery import Celery, _state, beat, signals, states
+from celery import Celery, beat, signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
@@ -35,16 +34,10 @@ WorkerConsumer = Any
 # A celery.beat.ScheduleEntry.
 BeatEntry = Any
 
-_BEAT_LOOP = inspect.unwrap(beat.Service.start).__code__
 _HEADING_BYTES = 1_024
 # The errors with which a pool reports the end of a task's process.
 _KILLED = (WorkerLostError, Terminated, SystemExit, KeyboardInterrupt)
 _RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had finished or is retried")
-
-
-def apps_with_broker(url: str) -> list[Celery]:
-    apps = [app for app in list(_state._get_active_apps()) if app.configured]
-    return [app for app in apps if url in (app.conf.broker_read_url, app.conf.broker_write_url)]
 
 
 def revoke_memory_s() -> float:
@@ -213,19 +206,30 @@ def is_chord_locked(request: Request) -> bool:
 
 
 def send_callbacks_once(app: Celery) -> None:
-    """Keeps a member that is counted again from sending its chord's callback twice. Call it before the pool forks."""
-    kind = type(app.backend)
-    if hasattr(original := kind.on_chord_part_return, "is_repeatable"):
-        return
+    """Keeps a member that is counted again from sending its chord's callback twice. Call it before the pool forks.
+
+    It changes only this application's backends, of which each thread may get its own.
+    """
+    if "_get_backend" not in vars(app):
+        new_backend = app._get_backend
+        app._get_backend = lambda: _sending_callbacks_once(new_backend())
+    for backend in (app.backend, *(task.backend for task in app.tasks.values())):
+        _sending_callbacks_once(backend)
+
+
+def _sending_callbacks_once(backend: Any) -> Any:
+    if hasattr(original := backend.on_chord_part_return, "is_repeatable"):
+        return backend
 
     @wraps(original)
-    def on_chord_part_return(backend: Any, request: Any, *args: Any, **kwargs: Any) -> Any:
+    def on_chord_part_return(request: Any, *args: Any, **kwargs: Any) -> Any:
         is_first = not (getattr(request, "delivery_info", None) or {}).get("redelivered")
         with sends.repeatable(uuid.uuid5(uuid.NAMESPACE_URL, f"chord/{request.group}").hex, is_first=is_first):
-            return original(backend, request, *args, **kwargs)
+            return original(request, *args, **kwargs)
 
     vars(on_chord_part_return)["is_repeatable"] = True
-    kind.on_chord_part_return = on_chord_part_return
+    backend.on_chord_part_return = on_chord_part_return
+    return backend
 
 
 def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
@@ -375,12 +379,9 @@ def send_entry(app: Celery, entry: BeatEntry, task_id: str) -> None:
 class BeatService:
     """A celery.beat.Service: the loop of `celery beat` and of `celery worker --beat`, and its scheduler."""
 
-    _JOINED = "_raftsched_joined"
-
     def __init__(self, service: Any) -> None:
         self._service = service
         self.app: Celery = service.app
-        setattr(service, self._JOINED, True)
 
     @property
     def scheduler_name(self) -> str:
@@ -454,30 +455,3 @@ class BeatService:
 def _drop_unsaved_runs(scheduler: Any) -> None:
     """django-celery-beat and its imitations would write them later, over those of another beat."""
     getattr(scheduler, "_dirty", set()).clear()
-
-
-def before_beat_starts(receiver: Callable[[BeatService], None]) -> None:
-    """The signal `beat_init` comes too late, since the scheduler has loaded its state by then."""
-    original = beat.Service.start
-
-    @wraps(original)
-    def start(service: Any, *args: Any, **kwargs: Any) -> None:
-        try:
-            receiver(BeatService(service))
-        except BaseException:
-            if "scheduler" in vars(service):
-                service.sync()
-            raise
-        original(service, *args, **kwargs)
-
-    beat.Service.start = start
-
-
-def calling_beat() -> BeatService | None:
-    """Returns the beat whose loop has led to this call, unless `before_beat_starts` or this function has seen it."""
-    frame = inspect.currentframe()
-    while frame is not None and frame.f_code is not _BEAT_LOOP:
-        frame = frame.f_back
-    service = frame and frame.f_locals["self"]
-    is_new = service is not None and "scheduler" in vars(service) and not hasattr(service, BeatService._JOINED)
-    return BeatService(service) if is_new else None

@@ -13,7 +13,6 @@ import hashlib
 import time
 from collections.abc import Iterable
 
-from raftsched.celery import internals
 from raftsched.celery.messages import Message
 from raftsched.model import limits
 
@@ -37,5 +36,8 @@ def applies(revoke: bytes | None, message: Message) -> bool:
     """Whether the stored value of a task's key revokes this message."""
     if revoke is None or not revoke.isdigit():
         return False
+    # Senders import this module too, and must not load the worker's side.
+    from raftsched.celery import internals
+
     sent_s = message["properties"].get(SENT_PROPERTY)
     return not isinstance(sent_s, int | float) or sent_s <= int(revoke) + internals.revoke_memory_s()

@@ -13,8 +13,7 @@ from kombu import Connection, serialization
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
-from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes, sends
-from raftsched.celery.beat import service
+from raftsched.celery import broadcasts, joining, messages, refusals, revokes, sends
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.declarations import LazyDeclaration
@@ -22,7 +21,6 @@ from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, kombu_options, read_options
 from raftsched.client.errors import InvalidField, PermissionDenied
 from raftsched.client.transport import request_ids
-from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
 
@@ -205,9 +203,12 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.consumers: dict[str, Consumer] = {}
         # Set on the main connection of a Celery worker. Only that connection can consume jobs.
         self.feed: Feed | None = None
-        service.join_running_beat()
+        joining.join_calling_beat()
 
     def driver_version(self) -> str:
+        # Finding it would slow every first send.
+        from raftsched.version import VERSION
+
         return VERSION
 
     def as_uri(self, uri: str, *_masking: object) -> str:
@@ -291,7 +292,6 @@ def _revoked_by(message: Message) -> list[object]:
     return list(maybe_list((command.get("arguments") or {}).get("task_id")) or ())
 
 
-# `inspect conf` builds a connection from the URL alone, which needs this alias.
-TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
-bootstep.install()
-service.install()
+# _raftsched_kombu.py does this at Python's start, unless the package is merely on the path and not installed.
+TRANSPORT_ALIASES.setdefault(SCHEME, f"{__name__}:Transport")
+joining.install()

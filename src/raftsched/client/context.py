@@ -11,7 +11,8 @@ from enum import StrEnum
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
-from raftsched.client.async_client import Client
+from raftsched.client.calls.key_calls import KeyCalls
+from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.children import Children
 from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
@@ -183,11 +184,11 @@ class Context:
     def get_key(self, key: str) -> bytes | None:
         """Returns the value of a deduplication key in the job's namespace, or None; see `Client.get_key`."""
         calls = BlockingCalls(self._calls)
-        return calls.wait(calls.ask(partial(Client.get_key, key=key, namespace=self.namespace)))
+        return calls.wait(calls.ask(partial(KeyCalls.get_key, key=key, namespace=self.namespace)))
 
     async def get_key_async(self, key: str) -> bytes | None:
         """The awaitable form of `get_key`."""
-        return await self._calls.ask(partial(Client.get_key, key=key, namespace=self.namespace))
+        return await self._calls.ask(partial(KeyCalls.get_key, key=key, namespace=self.namespace))
 
     def claim_start(self, key: str = "") -> bool:
         """Records in the cluster that this execution has started its work, and says whether this lease is the first.
@@ -214,7 +215,7 @@ class Context:
             raise InvalidField(f"must be a string of at most {_MAX_START_KEY_LENGTH} characters", field="key")
         execution_id, token = self.execution_id, self.token
         claim = partial(
-            Client.claim_key,
+            KeyCalls.claim_key,
             key=f"{execution_id}/start/{key}",
             namespace=self.namespace,
             execution_id=execution_id,
@@ -487,7 +488,7 @@ class Context:
         `upstreams`, NoResult if it did not succeed, and ResultRemoved if it was removed before this job was created.
         """
         execution_id = self._upstream(upstream).execution_id
-        return await self._calls.ask(partial(Client.get_result, execution_id=execution_id, linearizable=True))
+        return await self._calls.ask(partial(WorkflowCalls.get_result, execution_id=execution_id, linearizable=True))
 
     def upstream_result_sync(self, upstream: str | int) -> bytes:
         """The blocking form of `upstream_result`, for handlers in threads and processes."""
@@ -496,7 +497,9 @@ class Context:
     async def upstream_value(self, upstream: str | int, kind: type = object) -> Any:
         """Like `upstream_result`, but decodes the result as `Client.get_value` does."""
         execution_id = self._upstream(upstream).execution_id
-        return await self._calls.ask(partial(Client.get_value, execution_id=execution_id, kind=kind, linearizable=True))
+        return await self._calls.ask(
+            partial(WorkflowCalls.get_value, execution_id=execution_id, kind=kind, linearizable=True)
+        )
 
     def upstream_value_sync(self, upstream: str | int, kind: type = object) -> Any:
         """The blocking form of `upstream_value`, for handlers in threads and processes."""

@@ -11,7 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar, cast
 
-from raftsched.client.async_client import Client
+from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result
 from raftsched.client.outcomes import PermanentError, Snooze
@@ -20,9 +20,11 @@ from raftsched.client.values import KeyClaim
 if TYPE_CHECKING:
     import grpc
 
+    from raftsched.client.async_client import Client
+
 T = TypeVar("T")
 # A Client method bound to its arguments. It is picklable, so that a handler process can send it to the worker.
-ClientCall = Callable[[Client], Coroutine[Any, Any, T]]
+ClientCall = Callable[["Client"], Coroutine[Any, Any, T]]
 
 # An execution that finds its key claimed is snoozed for this long, because the other attempt may finish soon.
 _BUSY_DELAY = timedelta(seconds=5)
@@ -70,6 +72,9 @@ class HandlerCalls:
             # The caller is a handler in a thread that runs its own event loop.
             return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.ask(call), self._loop))
         if self._client is None:
+            # A program that only sends tasks imports this module too, and does not need the whole client.
+            from raftsched.client.async_client import Client
+
             self._client = Client(
                 self._addresses, timeout_s=_TIMEOUT_S, credentials=self._credentials, token=self._token
             )
@@ -184,7 +189,7 @@ class Dedup:
 
     async def _claim(self) -> KeyClaim:
         claim = partial(
-            Client.claim_key,
+            KeyCalls.claim_key,
             key=self.key,
             namespace=self._namespace,
             execution_id=self._execution_id,
@@ -202,7 +207,7 @@ class Dedup:
         except PlainFailure as failure:
             result, refused = b"", failure
         await self._calls.ask(
-            partial(Client.complete_key, key=self.key, namespace=self._namespace, token=self._token, result=result)
+            partial(KeyCalls.complete_key, key=self.key, namespace=self._namespace, token=self._token, result=result)
         )
         if refused is not None:
             raise PlainFailure(f"{refused}; the key {self.key!r} is completed without it", permanent=True)

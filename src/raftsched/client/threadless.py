@@ -8,10 +8,9 @@ from raftsched.client.async_client import Client
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import ClientClosed
 from raftsched.client.sync import PageByPage, SyncClient
-from raftsched.client.transport import blocking, stand_in
+from raftsched.client.transport import blocking
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.sockets import SocketPool
-from raftsched.client.transport.target import Target
 
 T = TypeVar("T")
 
@@ -25,9 +24,9 @@ class ThreadlessClient(SyncClient):
     and credentials or addresses that only gRPC understands (`Target.needs_grpc`).
     """
 
-    def __init__(self, target: Target, namespace: str, timeout_s: float, fallback: Callable[[], SyncClient]) -> None:
+    def __init__(self, pool: SocketPool, namespace: str, timeout_s: float, fallback: Callable[[], SyncClient]) -> None:
         # The base class's constructor would set up gRPC and a thread, so every method that uses them is overridden.
-        self._pool = SocketPool(target)
+        self._pool = pool
         self._namespace = namespace
         self._timeout_s = timeout_s
         self._new_fallback = fallback
@@ -40,11 +39,11 @@ class ThreadlessClient(SyncClient):
     @classmethod
     def like(cls, client: SyncClient) -> Self:
         """Returns a client with the same settings. Read-your-writes consistency holds across the two clients."""
-        return cls(client._client._pool.target, client.namespace, client._timeout_s, lambda: client)
+        return cls(SocketPool(client._client._pool.target), client.namespace, client._timeout_s, lambda: client)
 
     @property
     def uses_grpc(self) -> bool:
-        return stand_in.current is not None or self._pool.target.needs_grpc
+        return self._pool.needs_grpc
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple, Protocol
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import require
+from raftsched.client.messages.fields import checked_request_id, require
 from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.values import JobSpec
 from raftsched.inputs import validate
@@ -140,7 +140,7 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
 
     Raises InvalidField for an invalid job, so that the application learns of it while it can still roll back.
     """
-    key = convert.request_id(request_id)
+    key = checked_request_id(request_id)
     keys = [row_request_id(key, position, len(specs)) for position in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:
         max_length = REQUEST_ID_MAX_LENGTH - len(keys[-1]) + len(key)

@@ -33,7 +33,6 @@ class Shop:
         self.namespace = options["namespace"]
         self.settings = {
             "broker_url": "raftsched://" + "/".join(cluster.addresses.values()),
-            "broker_transport": "raftsched.celery:Transport",
             "broker_transport_options": options,
             "result_backend": backend,
             **settings,

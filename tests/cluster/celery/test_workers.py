@@ -28,7 +28,7 @@ def test_a_pool_runs_tasks_obeys_commands_and_shuts_down_warmly(shop: Shop, pool
     assert [shop.get(result) for result in results] == list(range(1, 31))
     shop.wait_state(failed.id, JobState.DEAD_LETTER)
     assert control.ping(**reply) == [{worker.name: {"ok": "pong"}}]
-    assert control.inspect(**reply).conf()[worker.name]["broker_transport"] == "raftsched.celery:Transport"
+    assert control.inspect(**reply).conf()[worker.name]["broker_url"].startswith("raftsched://")
 
     other = shop.send("hold", "other", queue="other")
     control.add_consumer("other", reply=True, **reply)

@@ -36,20 +36,11 @@ class LeaseLost(Exception):
     """This beat may not send, because another one may hold the lease."""
 
 
-def install() -> None:
-    internals.before_beat_starts(_join)
-
-
-def join_running_beat() -> None:
-    if (service := internals.calling_beat()) is not None:
-        _join(service)
-
-
-def _join(service: BeatService) -> None:
+def join(service: Any) -> None:
+    """Takes a celery.beat.Service whose application uses this transport; see joining.py."""
     with service.app.connection_for_write() as connection:
-        broker = getattr(connection.transport, "broker", None)
-    if isinstance(broker, Broker):
-        LeasedBeat(service, broker).begin()
+        broker = connection.transport.broker
+    LeasedBeat(BeatService(service), broker).begin()
 
 
 class LeasedBeat:

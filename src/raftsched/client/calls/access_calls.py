@@ -11,8 +11,7 @@ from raftsched.client import access
 from raftsched.client.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages import convert
-from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
+from raftsched.client.messages.fields import assign, build, checked_request_id, extend, member_name, set_duration
 from raftsched.v1 import access_pb2
 
 
@@ -144,7 +143,7 @@ def _request(
     grant = access_pb2.Grant(
         kind=f"GRANT_KIND_{member_name(GrantKind, kind, 'kind')}", role=f"ROLE_{member_name(Role, role, 'role')}"
     )
-    request = access_pb2.CreateGrantRequest(grant=grant, request_id=convert.request_id(None))
+    request = access_pb2.CreateGrantRequest(grant=grant, request_id=checked_request_id(None))
     for field, value in settings.items():
         assign(request.grant, field, value)
     extend(request.grant, "queues", queues)

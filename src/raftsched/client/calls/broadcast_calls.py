@@ -6,8 +6,15 @@ from datetime import timedelta
 from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import RaftschedError
-from raftsched.client.messages import convert
-from raftsched.client.messages.fields import as_duration, build, counted_from, extend, require, within
+from raftsched.client.messages.fields import (
+    as_duration,
+    build,
+    checked_request_id,
+    counted_from,
+    extend,
+    require,
+    within,
+)
 from raftsched.client.transport import blocking
 from raftsched.v1 import broadcast_pb2
 from raftsched.v1.broadcast_pb2 import PublishBroadcastsRequest, ReceiveBroadcastsRequest, ReceiveBroadcastsResponse
@@ -89,7 +96,7 @@ def _publish_requests(namespace: str, messages: Sequence[Broadcast]) -> list[Pub
             encoded = build(broadcast_pb2.Broadcast, topic=message.topic, data=message.data)
         size_bytes += len(message.data)
         if not requests or len(requests[-1].messages) == _MAX_MESSAGES or size_bytes > _MAX_BYTES:
-            requests.append(build(PublishBroadcastsRequest, namespace=namespace, request_id=convert.request_id(None)))
+            requests.append(build(PublishBroadcastsRequest, namespace=namespace, request_id=checked_request_id(None)))
             size_bytes = len(message.data)
         requests[-1].messages.append(encoded)
     return requests

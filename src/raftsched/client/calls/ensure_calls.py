@@ -9,7 +9,7 @@ from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import calendar_message
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.fields import build, require, within
+from raftsched.client.messages.fields import build, checked_request_id, require, within
 from raftsched.client.schedules import Calendar
 from raftsched.client.values import Job, JobSpec
 from raftsched.v1 import apply_pb2, limit_pb2
@@ -127,7 +127,7 @@ class EnsureCalls(ClientPart):
             "namespace": self.namespace,
             "application": application,
             "take_over": take_over,
-            "request_id": convert.request_id(request_id),
+            "request_id": checked_request_id(request_id),
         }
         whole = build(apply_pb2.ApplyRequest, dry_run=dry_run, prune=prune, **common_fields)
         for resource in resources:

@@ -11,7 +11,7 @@ from typing import Protocol, TypeVar
 from raftsched.client import tracing
 from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.errors import RaftschedError
-from raftsched.client.messages import convert
+from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.transport import request_ids, stand_in
 from raftsched.client.transport.failover import NodePool, current_timeout_s
 from raftsched.client.transport.stubs import Method, Request, Response
@@ -70,7 +70,7 @@ class ClientPart:
     def _request_id(self, given: str | None, *, may_write_nothing: bool = False) -> str:
         """Returns the caller's checked id, or a new one. `_mutate` releases that, unless a suffix has been added."""
         if given is not None:
-            return convert.request_id(given)
+            return checked_request_id(given)
         return request_ids.of_cluster(self._pool.addresses, may_write_nothing).new()
 
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:

@@ -14,11 +14,10 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.message import Message
 
-from raftsched.client.async_client import Client
 from raftsched.client.dedup import BlockingCalls, Calls
 from raftsched.client.errors import (
     DisksNearlyFull,
@@ -37,6 +36,9 @@ from raftsched.client.notes import Notes
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
 logger = logging.getLogger(__name__)
 
@@ -391,7 +393,7 @@ def checking() -> Iterator[None]:
         raise
 
 
-async def _send(request: Message, client: Client) -> Any:
+async def _send(request: Message, client: "Client") -> Any:
     method = type(request).__name__.removesuffix("Request")
     if isinstance(request, dedup_pb2.ClaimRequest | dedup_pb2.CompleteRequest):
         response = await client._keys.call(lambda stubs: getattr(stubs.dedup, method), request)

@@ -4,7 +4,6 @@ A `…_message` function builds a message and raises InvalidField for a bad argu
 """
 
 import dataclasses
-import uuid
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import lru_cache, partial
 from operator import attrgetter
@@ -151,15 +150,6 @@ def _set_shared_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str)
         require(spec.retention, values.Retention, "retention")
         with within("retention"):
             _set_retention(job.retention, spec.retention)
-
-
-def request_id(given: str | None) -> str:
-    """Returns the caller's request id, or a random one for None. Raises InvalidField for an empty or unencodable id."""
-    if given is not None and not (isinstance(given, str) and given):
-        raise InvalidField("must be a non-empty string; omit it to have one generated", field="request_id")
-    if given and not given.isascii() and given.encode(errors="replace").decode() != given:
-        raise InvalidField("has a lone surrogate; use text that UTF-8 can encode", field="request_id")
-    return uuid.uuid4().hex if given is None else given
 
 
 def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) -> values.Job:

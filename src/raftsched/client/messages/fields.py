@@ -5,6 +5,7 @@ The setters turn protobuf's type errors into InvalidField errors that name the o
 
 import re
 import reprlib
+import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import MAXYEAR, MINYEAR, UTC, datetime, timedelta
@@ -108,6 +109,15 @@ def set_labels(message: Message, labels: Mapping[str, str]) -> None:
             container[key] = value
         except (TypeError, ValueError) as error:
             raise InvalidField(f"{reprlib.repr(value)} is not a string", field=f"labels[{key}]") from error
+
+
+def checked_request_id(given: str | None) -> str:
+    """Returns the caller's request id, or a random one for None. Raises InvalidField for an empty or unencodable id."""
+    if given is not None and not (isinstance(given, str) and given):
+        raise InvalidField("must be a non-empty string; omit it to have one generated", field="request_id")
+    if given and not given.isascii() and given.encode(errors="replace").decode() != given:
+        raise InvalidField("has a lone surrogate; use text that UTF-8 can encode", field="request_id")
+    return uuid.uuid4().hex if given is None else given
 
 
 def require(value: object, kind: type, field: str) -> None:

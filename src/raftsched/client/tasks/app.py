@@ -10,7 +10,6 @@ from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
-from raftsched.client.async_client import Client
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
@@ -25,6 +24,7 @@ from raftsched.client.values import JobSpec
 if TYPE_CHECKING:
     import grpc
 
+    from raftsched.client.async_client import Client
     from raftsched.client.tasks.task import AsyncTask
 
 P = ParamSpec("P")
@@ -176,7 +176,7 @@ class TaskApp(Origin):
             return schedule
         return replace(schedule, time_zone=self._time_zone)
 
-    async def _in_namespace(self, calls: Callable[[Client], Awaitable[R]], client: Client) -> R:
+    async def _in_namespace(self, calls: Callable[["Client"], Awaitable[R]], client: "Client") -> R:
         # A client that the application has assigned to `self.client` may have another namespace. The namespace is
         # therefore set on a shallow copy, which shares the client's connections.
         client = copy.copy(client)

@@ -9,6 +9,7 @@ import typing
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.transport.lazy import LazyAttribute
@@ -37,9 +38,10 @@ class Body:
         It is built lazily, because annotations may name classes that are defined later, and importing Pydantic takes
         0.1 s.
         """
-        from raftsched.client.tasks.codec import Codec
+        with system.signals_deferred():
+            from raftsched.client.tasks.codec import Codec
 
-        return Codec(self.function, self.name)
+            return Codec(self.function, self.name)
 
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         return self.codec.have_equal_arguments(payload, other)

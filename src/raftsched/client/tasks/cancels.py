@@ -6,9 +6,8 @@ what the cancel would at that moment.
 
 import logging
 from dataclasses import dataclass
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from raftsched.client.async_client import Client
 from raftsched.client.errors import (
     CannotCallHere,
     ExecutionFinished,
@@ -17,11 +16,14 @@ from raftsched.client.errors import (
     NodeTooOld,
     Unavailable,
 )
-from raftsched.client.messages import convert
+from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.tasks.own_jobs import job_of_task
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.values import Job, JobState
 from raftsched.v1 import job_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
 logger = logging.getLogger(__name__)
 
@@ -40,13 +42,13 @@ class CancelByKey:
     def handler(self) -> str:
         return self.request.handler
 
-    async def deliver(self, client: Client) -> tuple[int, ...]:
+    async def deliver(self, client: "Client") -> tuple[int, ...]:
         one = self.request
         return await client.cancel_by_key(
             one.handler, one.key, namespace=one.namespace, request_id=one.request_id or None
         )
 
-    async def rehearse(self, client: Client) -> tuple[int, ...]:
+    async def rehearse(self, client: "Client") -> tuple[int, ...]:
         request = job_pb2.CancelJobsByKeyRequest(dry_run=True)
         request.MergeFrom(self.request)
         return tuple((await client._call(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
@@ -59,7 +61,7 @@ class CancelById:
     handler: str
     job_id: int
 
-    async def deliver(self, client: Client) -> tuple[int, ...]:
+    async def deliver(self, client: "Client") -> tuple[int, ...]:
         if (job := await self._job(client)).state is not JobState.CANCELLED:
             try:
                 await client.cancel(self.job_id)
@@ -74,17 +76,17 @@ class CancelById:
                     await client.cancel(job.id)
         return (self.job_id,)
 
-    async def rehearse(self, client: Client) -> tuple[int, ...]:
+    async def rehearse(self, client: "Client") -> tuple[int, ...]:
         job = await self._job(client)
         if job.state is JobState.SUCCEEDED or (job.state is JobState.DEAD_LETTER and not job.children):
             raise JobFinished("The job has nothing left to cancel.", metadata={"job_id": str(job.id)})
         return (self.job_id,)
 
-    async def _job(self, client: Client) -> Job:
+    async def _job(self, client: "Client") -> Job:
         return await job_of_task(client, self.handler, self.job_id)
 
 
-async def deliver_deferred(cancel: CancelByKey | CancelById, client: Client) -> None:
+async def deliver_deferred(cancel: CancelByKey | CancelById, client: "Client") -> None:
     """Delivers a cancel whose caller has gone on. A job may always finish first, so that is only logged."""
     try:
         await cancel.deliver(client)
@@ -99,7 +101,7 @@ class OutgoingCancel:
     def __init__(self, origin: Origin, cancel: CancelByKey | CancelById) -> None:
         self.origin = origin
         self.cancel = cancel
-        self.request_id = convert.request_id(None)
+        self.request_id = checked_request_id(None)
 
     def submit(self, sender: Sender | None) -> tuple[int, ...]:
         """Defers or delivers the cancel, and returns its jobs. None stands for the application's sender."""

@@ -1,31 +1,36 @@
 """The settings and the client with which an application's tasks reach the cluster."""
 
-import asyncio
 import contextlib
 import math
 import os
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
-from raftsched.client.async_client import Client
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import ClientClosed, InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration
-from raftsched.client.sync import SyncClient
-from raftsched.client.threadless import ThreadlessClient
-from raftsched.client.transport import request_ids, stand_in
+from raftsched.client.tasks.fork_guard import delays_forks
+from raftsched.client.transport import blocking, request_ids, stand_in
 from raftsched.client.transport.breaker import CircuitBreaker
 from raftsched.client.transport.busy_loop import again_if_blocked, send_slots
 from raftsched.client.transport.failover import current_timeout_s
-from raftsched.client.transport.lazy import LoopLocal
+from raftsched.client.transport.lazy import LazyAttribute, LoopLocal
+from raftsched.client.transport.sockets import SocketPool
 from raftsched.client.transport.target import Target
 
 if TYPE_CHECKING:
     import grpc
 
+    from raftsched.client.async_client import Client
+    from raftsched.client.sync import SyncClient
+    from raftsched.client.threadless import ThreadlessClient
+
 T = TypeVar("T")
-Calls = Callable[[Client], Coroutine[Any, Any, T]]
+Calls = Callable[["Client"], Coroutine[Any, Any, T]]
+# The base class of Client that has all methods that some calls use, or None. The whole Client takes long to import.
+Part = type[ClientPart] | None
 
 # This outlasts an election, and is far below the timeouts of web servers and proxies.
 _SEND_TIMEOUT_S = 5.0
@@ -42,29 +47,59 @@ class Connection(NamedTuple):
     token: str | None
 
 
-class _Route(NamedTuple):
-    """The client and the circuit breaker through which tasks call one cluster."""
+class _Route:
+    """The connections and the circuit breaker through which tasks call one cluster. All parts share them."""
 
-    # What the route was built from: an assigned client, or the connection settings and the namespace.
-    source: object
-    client: ThreadlessClient
-    breaker: CircuitBreaker
-    slots: LoopLocal[asyncio.Semaphore]
-    # The send timeout, unless the application sets one.
-    send_timeout_s: float
+    def __init__(self, source: "SyncClient | tuple[Connection, str]") -> None:
+        # What the route was built from: an assigned client, or the connection settings and the namespace.
+        self.source = source
+        if isinstance(source, tuple):
+            (addresses, credentials, token), self._namespace = source
+            self.pool = SocketPool(Target(addresses, credentials, token=token))
+            self._timeout_s, send_timeout_s = _TIMEOUT_S, _SEND_TIMEOUT_S
+        else:
+            self.pool, self._namespace = self.client._pool, source.namespace
+            self._timeout_s = send_timeout_s = source._timeout_s
+        # The send timeout, unless the application sets one.
+        self.send_timeout_s = _timeout_from_environment() or send_timeout_s
+        self.breaker = CircuitBreaker()
+        self.slots = send_slots()
+        # Each event loop needs its own parts, which coalesce its calls.
+        self._loop_parts: LoopLocal[dict[Part, Client]] = LoopLocal(dict)
 
-    def run(self, calls: Calls[T]) -> T:
-        return self.client._run(self._fork_safe(calls, self.client._client))
+    @LazyAttribute
+    @delays_forks
+    def client(self) -> "ThreadlessClient":
+        from raftsched.client.sync import SyncClient
+        from raftsched.client.threadless import ThreadlessClient
 
-    async def arun(self, calls: Calls[T]) -> T:
-        return await self.client._run_async(partial(self._fork_safe, calls))
+        if isinstance(source := self.source, SyncClient):
+            return source if isinstance(source, ThreadlessClient) else ThreadlessClient.like(source)
+        (addresses, credentials, token), namespace = source
+        fallback = partial(SyncClient, addresses, namespace, credentials=credentials, token=token)
+        return ThreadlessClient(self.pool, namespace, _TIMEOUT_S, fallback)
 
-    async def _fork_safe(self, calls: Calls[T], client: Client) -> T:
+    def run(self, calls: Calls[T], part: Part = None) -> T:
+        if part is None or self.pool.needs_grpc:
+            return self.client._run(self._fork_safe(calls, self.client._client))
+        return blocking.run(calls(self._new(part)))
+
+    async def arun(self, calls: Calls[T], part: Part = None) -> T:
+        if part is None or self.pool.needs_grpc:
+            return await self.client._run_async(partial(self._fork_safe, calls))
+        if part not in (parts := self._loop_parts.get()):
+            parts[part] = self._new(part)
+        return await blocking.on_loop(calls(parts[part]))
+
+    def _new(self, part: type[ClientPart]) -> "Client":
+        return cast("Client", part(self.pool, self._namespace, self._timeout_s))
+
+    async def _fork_safe(self, calls: Calls[T], client: "Client") -> T:
         """Makes the calls. A default client that has to use gRPC then disconnects, because a fork may follow."""
         try:
             return await calls(client)
         finally:
-            if not isinstance(self.source, SyncClient) and client._pool.target.needs_grpc:
+            if isinstance(self.source, tuple) and client._pool.target.needs_grpc:
                 await client._pool.disconnect()
 
 
@@ -98,7 +133,7 @@ class Connected:
         self._send_timeout = duration
 
     @property
-    def client(self) -> SyncClient:
+    def client(self) -> "SyncClient":
         """The client of this application's tasks. Assign a client to use its settings instead, or None for the default.
 
         The default client starts no thread, works in any forked process, and needs no closing. If it is closed anyway,
@@ -112,18 +147,18 @@ class Connected:
         return self._assigned_client or self._current_route().client
 
     @client.setter
-    def client(self, client: SyncClient | None) -> None:
+    def client(self, client: "SyncClient | None") -> None:
         self._assigned_client = client
 
-    def _send(self, calls: Calls[T], request_id: str = "") -> T:
+    def _send(self, calls: Calls[T], request_id: str = "", part: Part = None) -> T:
         """Makes calls that create jobs, within the send timeout and behind the circuit breaker."""
         route = self._open_route()
-        return route.run(partial(self._guarded, route, calls, request_id))
+        return route.run(partial(self._guarded, route, calls, request_id), part)
 
-    async def _asend(self, calls: Calls[T], request_id: str = "") -> T:
+    async def _asend(self, calls: Calls[T], request_id: str = "", part: Part = None) -> T:
         route = self._open_route()
         async with route.slots.get():
-            return await route.arun(partial(self._guarded, route, calls, request_id))
+            return await route.arun(partial(self._guarded, route, calls, request_id), part)
 
     def _call(self, calls: Calls[T]) -> T:
         """Makes any other calls, such as those that wait for a result."""
@@ -132,7 +167,7 @@ class Connected:
     async def _acall(self, calls: Calls[T]) -> T:
         return await self._open_route().arun(calls)
 
-    async def _guarded(self, route: _Route, calls: Calls[T], request_id: str, client: Client) -> T:
+    async def _guarded(self, route: _Route, calls: Calls[T], request_id: str, client: "Client") -> T:
         if stand_in.current is not None:
             # An in-process test cluster has no outages, and a test must not inherit an open breaker.
             return await calls(client)
@@ -153,20 +188,9 @@ class Connected:
     def _current_route(self) -> _Route:
         assigned, route = self._assigned_client, self._route
         source = assigned or (self._connection(), self.namespace)
-        if route is None or route.source != source or (route.client._closed and assigned is None):
-            if assigned is None:
-                client, timeout_s = self._new_client(), _SEND_TIMEOUT_S
-            else:
-                client = assigned if isinstance(assigned, ThreadlessClient) else ThreadlessClient.like(assigned)
-                timeout_s = assigned._timeout_s
-            timeout_s = _timeout_from_environment() or timeout_s
-            route = self._route = _Route(source, client, CircuitBreaker(), send_slots(), timeout_s)
+        if route is None or route.source != source or (route.pool._closed and assigned is None):
+            route = self._route = _Route(source)
         return route
-
-    def _new_client(self) -> ThreadlessClient:
-        addresses, credentials, token = self._connection()
-        fallback = partial(SyncClient, addresses, self.namespace, credentials=credentials, token=token)
-        return ThreadlessClient(Target(addresses, credentials, token=token), self.namespace, _TIMEOUT_S, fallback)
 
     def _connection(self) -> Connection:
         return Connection(tuple(self.addresses), self.credentials, self.token)

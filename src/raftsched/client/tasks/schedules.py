@@ -12,9 +12,9 @@ Only `keep_registered` and `keep_trying` use asyncio. The other coroutines also 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import TYPE_CHECKING
 
 from raftsched.client.access import AccessMode, Role
-from raftsched.client.async_client import Client
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
 from raftsched.client.messages import convert
@@ -24,6 +24,9 @@ from raftsched.client.tasks.earlier.votes import Voter
 from raftsched.client.tasks.names import NO_TASK_WARNING, package_of, with_task_name
 from raftsched.client.values import JobSpec
 from raftsched.v1 import apply_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
 logger = logging.getLogger(__name__)
 
@@ -67,7 +70,7 @@ class Registrar:
         # The session for which the cluster has taken the report of a refusal; 0 again after a round has succeeded.
         self._reported_session = 0
 
-    async def register(self, client: Client) -> list[Ensured]:
+    async def register(self, client: "Client") -> list[Ensured]:
         """Makes every change at once, whatever workers run, and returns the effect on each schedule."""
         if not self.is_needed and not await _may_edit(client):
             return []
@@ -76,7 +79,7 @@ class Registrar:
         except NodeTooOld:
             return await self._voter.register(client)
 
-    async def run_round(self, client: Client, session: int) -> list[Ensured]:
+    async def run_round(self, client: "Client", session: int) -> list[Ensured]:
         """Runs one round of a worker, and returns the effects on the schedules that it has applied or removed."""
         if not self.rounds and not self.is_needed and not await _may_edit(client):
             raise PermissionDenied("Registering schedules needs the role application or editor.")
@@ -99,7 +102,7 @@ class Registrar:
         """Whether the error shows an invalid schedule at the worker's start. Later, no error may end the worker."""
         return isinstance(error, InvalidField) and self.is_needed and not self.rounds and self.refusal is None
 
-    async def _sync_or_vote(self, client: Client, session: int) -> list[Ensured]:
+    async def _sync_or_vote(self, client: "Client", session: int) -> list[Ensured]:
         try:
             if self._voter.superseded:
                 # If the level rises during a rollout, declaring would make this older version the newest.
@@ -111,7 +114,7 @@ class Registrar:
             self._voter.forget_votes()
             raise
 
-    async def _report(self, client: Client, session: int, refusal: RaftschedError | None) -> bool:
+    async def _report(self, client: "Client", session: int, refusal: RaftschedError | None) -> bool:
         """Tells the cluster why the schedules are not registered, or with None that they are.
 
         Returns False if the report should be repeated.
@@ -134,12 +137,12 @@ class Registrar:
         self._reported_session = session if refusal is not None else 0
         return True
 
-    async def _vote(self, client: Client) -> list[Ensured]:
+    async def _vote(self, client: "Client") -> list[Ensured]:
         effects = await self._voter.run_round(client)
         self._is_starting = False
         return effects
 
-    async def _sync(self, client: Client, session: int, *, with_tasks: bool) -> list[Ensured]:
+    async def _sync(self, client: "Client", session: int, *, with_tasks: bool) -> list[Ensured]:
         request = build(
             apply_pb2.SyncSchedulesRequest, namespace=client.namespace, session=session, is_starting=self._is_starting
         )
@@ -157,7 +160,7 @@ class Registrar:
         await self._on_orphans(client, {*response.orphans})
         return [from_message(Ensured, result, job=None) for result in response.results]
 
-    async def _on_orphans(self, _client: Client, names: set[str], /) -> None:
+    async def _on_orphans(self, _client: "Client", names: set[str], /) -> None:
         """Takes the schedules that no running worker has, but that the cluster keeps."""
         for name in sorted(names - self._orphans):
             self._orphans.add(name)
@@ -215,7 +218,7 @@ async def keep_trying(registrar: Registrar, run_round: Callable[[], Awaitable[li
         await keep_registered(registrar, run_round)
 
 
-async def _may_edit(client: Client, *, despite_role: bool = False) -> bool:
+async def _may_edit(client: "Client", *, despite_role: bool = False) -> bool:
     """Whether the client's role allows `apply` in the client's namespace.
 
     A worker whose role does not allow it should not just try, because it would then appear in `Client.refusals`, which

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Protocol
 
-from raftsched.client.async_client import Client
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import IdempotencyConflict, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
@@ -45,15 +45,15 @@ class Outgoing:
 
     def deliver(self) -> None:
         """Registers the jobs with their application's client, and sets `job_ids`."""
-        self.job_ids = self.origin._send(self._create, self.request_id)
+        self.job_ids = self.origin._send(self._create, self.request_id, ClientPart)
         request_ids.succeeded(self.request_id)
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
-        self.job_ids = await self.origin._asend(self._create, self.request_id)
+        self.job_ids = await self.origin._asend(self._create, self.request_id, ClientPart)
         request_ids.succeeded(self.request_id)
 
-    async def _create(self, client: Client) -> Sequence[int]:
+    async def _create(self, client: ClientPart) -> Sequence[int]:
         if len(self.specs) == 1:
             create = partial(client._create, id_only=True)
             response = await create_on_any_release(client, create, self._single_request(client))
@@ -71,13 +71,15 @@ class Outgoing:
             raise
         return ids
 
-    def _batches(self, client: Client) -> Iterator[job_pb2.BatchCreateJobsRequest]:
+    def _batches(self, client: ClientPart) -> Iterator[job_pb2.BatchCreateJobsRequest]:
         batcher = Batcher(client.namespace)
         yield from (full for full in map(batcher.add, self.specs) if full is not None)
         if self.specs:
             yield batcher.batch
 
-    async def _create_batch(self, client: Client, batch: job_pb2.BatchCreateJobsRequest, first: int) -> Sequence[int]:
+    async def _create_batch(
+        self, client: ClientPart, batch: job_pb2.BatchCreateJobsRequest, first: int
+    ) -> Sequence[int]:
         """Registers the jobs of the specs from the position `first` on, and returns their ids."""
         call = partial(client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
         send = partial(create_on_any_release, client, call)
@@ -92,7 +94,7 @@ class Outgoing:
         self.merged.update(at for at, is_merged in enumerate(response.merged, first) if is_merged)
         return response.job_ids
 
-    def _single_request(self, client: Client) -> job_pb2.CreateJobRequest:
+    def _single_request(self, client: ClientPart) -> job_pb2.CreateJobRequest:
         """Returns the request for a send of exactly one job."""
         with within("job"):
             job = convert.job_message(self.specs[0], client.namespace)

@@ -1,15 +1,17 @@
 """A signal to a task's job, as a value that can wait for a commit or in the outbox."""
 
 from dataclasses import dataclass
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from raftsched.client.async_client import Client
 from raftsched.client.errors import JobNotFound
-from raftsched.client.messages import convert, removed
-from raftsched.client.messages.fields import build
+from raftsched.client.messages import removed
+from raftsched.client.messages.fields import build, checked_request_id
 from raftsched.client.messages.names import key_fields
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing
 from raftsched.v1 import child_pb2, job_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +22,7 @@ class Signal:
     lookup: job_pb2.GetJobRequest
     request: child_pb2.SignalJobRequest
 
-    async def deliver(self, client: Client) -> bool:
+    async def deliver(self, client: "Client") -> bool:
         """Returns and raises like `Client.signal`."""
         lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
         lookup.MergeFrom(self.lookup)
@@ -50,7 +52,7 @@ class OutgoingSignal:
         self.origin = origin
         self.handler = handler
         self.request = request
-        self.request_id = convert.request_id(None)
+        self.request_id = checked_request_id(None)
         self._receiver = receiver
 
     @property

@@ -8,13 +8,12 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
-from raftsched.client.async_client import Client
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
-from raftsched.client.messages.fields import build, require
+from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
@@ -138,7 +137,7 @@ class Task(Generic[P, R_co]):
         labels = (f"labels.{key}" for key in given.get("labels") or ())
         other._own_settings = tuple(sorted({*self._own_settings, *given, *labels}))
         if request_id is not None:
-            other._request_id = convert.request_id(request_id)
+            other._request_id = checked_request_id(request_id)
         if sender is not None:
             other._sender = sender
         return other
@@ -207,6 +206,7 @@ class Task(Generic[P, R_co]):
 
 
 if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
     class AsyncTask(Task[P, R_co]):
         """For type checkers only: calling an async task returns a coroutine, but its job returns the awaited value."""
@@ -312,10 +312,10 @@ class Sent(Generic[R_co]):
         """The awaitable form of `signal`."""
         return await self._task._asignal(self._signal(name, value))
 
-    async def _job(self, client: Client) -> Job:
+    async def _job(self, client: "Client") -> Job:
         return await job_of_task(client, self._task.name, self.job_id)
 
-    async def _progress(self, client: Client) -> Progress | None:
+    async def _progress(self, client: "Client") -> Progress | None:
         execution_id = (await self._job(client)).last_execution_id
         return (await client.get_execution(execution_id, linearizable=True)).progress if execution_id else None
 
@@ -326,7 +326,7 @@ class Sent(Generic[R_co]):
         receiver = self._outgoing, self._index
         return OutgoingSignal(self._outgoing.origin, self._task.name, receiver, signal_request(name, value))
 
-    def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
+    def _waiting(self, timeout: float | timedelta | None) -> Callable[["Client"], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name
         return lambda client: wait_encoded_result(cast("Client", OneTasksClient(client, handler)), job_id, timeout)
 
@@ -392,7 +392,7 @@ def _outgoing(
         if call.task._request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
     generated = origin._releasable_id(sender) if request_id is None and calls else None
-    outgoing = Outgoing([call.spec for call in calls], generated or convert.request_id(request_id), origin)
+    outgoing = Outgoing([call.spec for call in calls], generated or checked_request_id(request_id), origin)
     return outgoing, [Sent(call.task, outgoing, index) for index, call in enumerate(calls)]
 
 

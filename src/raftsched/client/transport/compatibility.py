@@ -7,7 +7,7 @@ without the field if the call still makes sense. Otherwise it raises NodeTooOld,
 import copy
 import re
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
@@ -18,8 +18,7 @@ from raftsched.descriptors import is_list
 from raftsched.v1.job_pb2_comments import COMMENTS
 
 
-@dataclass(frozen=True, slots=True)
-class NewField:
+class NewField(NamedTuple):
     """A request field that was added after release 0.1.0."""
 
     # The first release that knows the field.

@@ -275,7 +275,9 @@ class NodePool(ABC):
                 await _pause_for_overload(error, best_error, deadline_s)
                 continue
             timed_out = error.status_code == code_pb2.DEADLINE_EXCEEDED
-            if timed_out and not is_probe:
+            # A handshake that the pool has cut short says nothing about how long an attempt needs.
+            was_cut_short = was_never_sent(error) and blocking.now_s() - sent_s < within_s / 2
+            if timed_out and not is_probe and not was_cut_short:
                 seems_hung = error.message == NO_RESPONSE_HEADERS or (is_small_send and self._written_s > sent_s)
                 hung_attempts += seems_hung
                 if not seems_hung or hung_attempts > _HUNG_ATTEMPTS:

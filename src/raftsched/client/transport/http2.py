@@ -70,8 +70,12 @@ class Connection:
         return not self._is_busy and self._framing.can_start
 
     @classmethod
-    async def open(cls, resolver: Resolver, tls: ssl.SSLContext | None, timeout_s: float) -> "tuple[Connection, float]":
+    async def open(
+        cls, resolver: Resolver, tls: ssl.SSLContext | None, timeout_s: float, silence_s: float = math.inf
+    ) -> "tuple[Connection, float]":
         """Connects to the first IP address of the host that responds. Raises Unavailable.
+
+        An address is left if it takes longer than `silence_s` for one step of the handshakes.
 
         Also returns the rest of the timeout. The name lookup and completed handshakes do not count, or else a slow
         resolver or a distant cluster would leave no time for any call.
@@ -82,7 +86,7 @@ class Connection:
         for tried, (family, to) in enumerate(endpoints):
             # An address that stays silent must leave time for the others.
             began_s, free_s = blocking.now_s(), 0.0
-            until_s = began_s + (deadline_s - began_s) / (len(endpoints) - tried)
+            until_s = began_s + min((deadline_s - began_s) / (len(endpoints) - tried), silence_s)
             try:
                 stream = ByteStream(family) if tls is None else TlsByteStream(family, tls, resolver.host)
                 try:

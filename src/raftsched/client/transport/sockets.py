@@ -17,7 +17,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
-from raftsched.client.transport import blocking
+from raftsched.client.transport import blocking, stand_in
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.http2 import Connection
@@ -47,6 +47,10 @@ _LONG_TRANSFER_S = 2.0
 # few seconds then leaves time to pass a node that hangs, and to wait for the election of its successor.
 _FIRST_ATTEMPT_FRACTION = 0.2
 _SHORTEST_ATTEMPT_S = 0.5
+# A new connection gives up after this much silence in its handshakes, if another node can be tried. Nothing has been
+# sent by then. The nodes may merely be far away, so only this many in a row are passed over.
+_HANDSHAKE_SILENCE_S = 0.25
+_MOST_PASSED_OVER = 2
 
 
 class SocketPool(NodePool):
@@ -68,6 +72,11 @@ class SocketPool(NodePool):
         self._loop_slots = LoopLocal(lambda: [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)])
         self._blocking_slots = [Slots(_BLOCKING_CONNECTIONS) for _ in range(2)]
         self._closed = False
+
+    @property
+    def needs_grpc(self) -> bool:
+        """Whether calls must take a pool of the gRPC library instead."""
+        return stand_in.current is not None or self.target.needs_grpc
 
     def enter_loop(self) -> None:
         if self._closed:
@@ -136,6 +145,14 @@ class SocketPool(NodePool):
         # The process id spreads the children of one parent over the nodes.
         return self._first_healthy(os.getpid(), advance=0)
 
+    def _handshake_silence_s(self, node: Node) -> float:
+        others = [other for other in self._nodes if other is not node]
+        has_choice = any(other.cooldown_until_s <= blocking.now_s() for other in others)
+        passed_over = sum(other.timeouts > 0 for other in others)
+        if node.timeouts or not has_choice or passed_over >= _MOST_PASSED_OVER:
+            return math.inf
+        return max(_HANDSHAKE_SILENCE_S, 2 * self._response_time_s)
+
     async def _attempt(
         self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
     ) -> Response:
@@ -149,7 +166,8 @@ class SocketPool(NodePool):
         if idle is not None and not reserved_s:
             stubs, channel = idle
         else:
-            connection, timeout_s = await Connection.open(resolver, tls, timeout_s - reserved_s)
+            silence_s = self._handshake_silence_s(node)
+            connection, timeout_s = await Connection.open(resolver, tls, timeout_s - reserved_s, silence_s)
             stubs = Stubs(channel := _Channel(self, connection))
         is_healthy = False
         try:

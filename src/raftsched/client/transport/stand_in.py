@@ -5,15 +5,13 @@ While `current` is set, every new channel leads to that cluster, whatever its ad
 
 import contextlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import grpc.aio
 
 
-@dataclass(frozen=True, slots=True)
-class StandIn:
+class StandIn(NamedTuple):
     """An in-process test cluster that stands in for the real nodes."""
 
     open_channel: Callable[[], "grpc.aio.Channel"]

@@ -1,36 +1,15 @@
 """The stubs of one node, and the generic types that tie a method to its request and response.
 
-The stubs are built from the services' descriptors, because the generated ones import the gRPC library.
+The stubs are built from the services' descriptors, because the generated ones import the gRPC library. This module
+imports no descriptor: a caller has loaded the one that it needs, in order to build its request.
 """
 
 from collections.abc import Awaitable, Callable
-from types import ModuleType
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
+from google.protobuf import descriptor_pool
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
-
-from raftsched.v1 import (
-    access_pb2,
-    alert_pb2,
-    apply_pb2,
-    audit_pb2,
-    backfill_pb2,
-    broadcast_pb2,
-    bulk_pb2,
-    calendar_pb2,
-    child_pb2,
-    cluster_pb2,
-    dedup_pb2,
-    event_pb2,
-    execution_pb2,
-    explain_pb2,
-    forecast_pb2,
-    job_pb2,
-    limit_pb2,
-    queue_pb2,
-    workflow_pb2,
-)
 
 if TYPE_CHECKING:
     from raftsched.v1.access_pb2_grpc import AccessServiceAsyncStub
@@ -91,17 +70,20 @@ class Stream(Protocol[Response_co]):
 
 
 class _Service:
-    """The methods of the one service of a proto module, each created on first use."""
+    """The methods of one service, each created on first use."""
 
-    def __init__(self, channel: Channel, module: ModuleType) -> None:
+    def __init__(self, channel: Channel, name: str) -> None:
         self._channel = channel
-        (self._descriptor,) = module.DESCRIPTOR.services_by_name.values()
+        self._name = f"raftsched.v1.{name}Service"
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("_") or (method := self._descriptor.methods_by_name.get(name)) is None:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        service = descriptor_pool.Default().FindServiceByName(self._name)
+        if (method := service.methods_by_name.get(name)) is None:
             raise AttributeError(name)
         create = self._channel.streaming if method.server_streaming else self._channel.unary
-        found = create(f"/{self._descriptor.full_name}/{name}", GetMessageClass(method.output_type))
+        found = create(f"/{self._name}/{name}", GetMessageClass(method.output_type))
         setattr(self, name, found)
         return found
 
@@ -110,29 +92,29 @@ class Stubs:
     """The stubs of all client-facing services, on one channel."""
 
     def __init__(self, channel: Channel) -> None:
-        def stub(module: ModuleType) -> Any:
-            return _Service(channel, module)
+        def stub(name: str) -> Any:
+            return _Service(channel, name)
 
         self.channel = channel
-        self.jobs: JobServiceAsyncStub = stub(job_pb2)
-        self.executions: ExecutionServiceAsyncStub = stub(execution_pb2)
-        self.children: ChildServiceAsyncStub = stub(child_pb2)
-        self.cluster: ClusterServiceAsyncStub = stub(cluster_pb2)
-        self.calendars: CalendarServiceAsyncStub = stub(calendar_pb2)
-        self.apply: ApplyServiceAsyncStub = stub(apply_pb2)
-        self.workflows: WorkflowServiceAsyncStub = stub(workflow_pb2)
-        self.access: AccessServiceAsyncStub = stub(access_pb2)
-        self.audit: AuditServiceAsyncStub = stub(audit_pb2)
-        self.bulk: BulkServiceAsyncStub = stub(bulk_pb2)
-        self.events: EventServiceAsyncStub = stub(event_pb2)
-        self.alerts: AlertServiceAsyncStub = stub(alert_pb2)
-        self.queues: QueueServiceAsyncStub = stub(queue_pb2)
-        self.explain: ExplainServiceAsyncStub = stub(explain_pb2)
-        self.forecast: ForecastServiceAsyncStub = stub(forecast_pb2)
-        self.dedup: DedupServiceAsyncStub = stub(dedup_pb2)
-        self.limits: LimitServiceAsyncStub = stub(limit_pb2)
-        self.backfills: BackfillServiceAsyncStub = stub(backfill_pb2)
-        self.broadcasts: BroadcastServiceAsyncStub = stub(broadcast_pb2)
+        self.jobs: JobServiceAsyncStub = stub("Job")
+        self.executions: ExecutionServiceAsyncStub = stub("Execution")
+        self.children: ChildServiceAsyncStub = stub("Child")
+        self.cluster: ClusterServiceAsyncStub = stub("Cluster")
+        self.calendars: CalendarServiceAsyncStub = stub("Calendar")
+        self.apply: ApplyServiceAsyncStub = stub("Apply")
+        self.workflows: WorkflowServiceAsyncStub = stub("Workflow")
+        self.access: AccessServiceAsyncStub = stub("Access")
+        self.audit: AuditServiceAsyncStub = stub("Audit")
+        self.bulk: BulkServiceAsyncStub = stub("Bulk")
+        self.events: EventServiceAsyncStub = stub("Event")
+        self.alerts: AlertServiceAsyncStub = stub("Alert")
+        self.queues: QueueServiceAsyncStub = stub("Queue")
+        self.explain: ExplainServiceAsyncStub = stub("Explain")
+        self.forecast: ForecastServiceAsyncStub = stub("Forecast")
+        self.dedup: DedupServiceAsyncStub = stub("Dedup")
+        self.limits: LimitServiceAsyncStub = stub("Limit")
+        self.backfills: BackfillServiceAsyncStub = stub("Backfill")
+        self.broadcasts: BroadcastServiceAsyncStub = stub("Broadcast")
 
 
 class Rpc(Protocol[Request_contra, Response_co]):

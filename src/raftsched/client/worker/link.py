@@ -21,6 +21,7 @@ from typing import Any
 
 import grpc
 
+import raftsched.client.threadless  # noqa: F401 Otherwise its first use would import it, and block the event loop.
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError

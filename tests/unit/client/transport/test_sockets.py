@@ -47,6 +47,7 @@ def _patient_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps a busy machine from causing repeats and new connections, which the tests count."""
     monkeypatch.setattr(sockets.SocketPool, "_first_attempt_s", lambda *_: DEADLINE_S)
     monkeypatch.setattr(sockets, "_MAX_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(sockets, "_HANDSHAKE_SILENCE_S", DEADLINE_S)
 
 
 def application(*addresses: str, **settings) -> tuple[Worker, Task]:
@@ -132,6 +133,24 @@ async def test_a_send_whose_connection_breaks_is_repeated_on_another_node_with_i
         node.script.append(cut)
         assert (await send(application(first.address, second.address)[1])).job_id == 1
         assert (first.connections, second.connections, node.requests[0]) == (1, 1, node.requests[1])
+
+
+@pytest.mark.parametrize("hung", [1, 2])
+async def test_a_node_that_is_silent_in_the_handshake_is_passed_over(send, hung: int, monkeypatch) -> None:
+    """An attempt may take the whole send timeout here, so waiting for one would fail the send."""
+    monkeypatch.setattr(sockets, "_HANDSHAKE_SILENCE_S", 0.01)
+    monkeypatch.setattr(sockets.SocketPool, "_pick", lambda pool: pool._first_healthy(-pool._next, advance=0))
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        silent = [f"127.0.0.1:{server.getsockname()[1]}" for server in (first, second)[:hung]]
+        async with JobsNode() as node:
+            assert (await send(application(*silent, node.address)[1])).job_id == 1
+            assert len(node.requests) == 1
+
+
+async def test_a_distant_cluster_is_reached_although_every_handshake_is_slow(send, monkeypatch) -> None:
+    monkeypatch.setattr(sockets, "_HANDSHAKE_SILENCE_S", 0.0)
+    async with JobsNode() as node, FaultyProxy(node.address) as first, FaultyProxy(node.address) as second:
+        assert (await send(application(first.address, second.address)[1])).job_id == 1
 
 
 async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at_once(send, monkeypatch) -> None:

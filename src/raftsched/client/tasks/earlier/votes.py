@@ -20,8 +20,8 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import fields, replace
 from datetime import timedelta
+from typing import TYPE_CHECKING
 
-from raftsched.client.async_client import Client
 from raftsched.client.calls.waiting import never_runs
 from raftsched.client.ensured import Ensured, EnsureOutcome, ResourceKind
 from raftsched.client.errors import (
@@ -42,6 +42,9 @@ from raftsched.client.tasks.earlier.labels import Vote
 from raftsched.client.tasks.names import NO_TASK_WARNING, package_of, with_task_name
 from raftsched.client.values import Job, JobSpec, JobState
 from raftsched.v1 import audit_pb2, job_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
 
 logger = logging.getLogger("raftsched.client.tasks.schedules")
 
@@ -99,11 +102,11 @@ class Voter:
         # The names of the schedules that were last seen with a newer version's definition.
         self.superseded: set[str] = set()
 
-    async def register(self, client: Client) -> list[Ensured]:
+    async def register(self, client: "Client") -> list[Ensured]:
         """Makes every change at once, without a vote, and returns the effect on each schedule."""
         return await self._round(client, at_once=True)
 
-    async def run_round(self, client: Client) -> list[Ensured]:
+    async def run_round(self, client: "Client") -> list[Ensured]:
         """Runs one round of a worker, and returns the effects on the schedules that it has applied or removed."""
         try:
             return await self._round(client, at_once=False)
@@ -115,7 +118,7 @@ class Voter:
         """Counts each vote's rounds from zero again, after an error that may have kept other workers from objecting."""
         self._votes.clear()
 
-    async def _round(self, client: Client, *, at_once: bool) -> list[Ensured]:
+    async def _round(self, client: "Client", *, at_once: bool) -> list[Ensured]:
         plans = await self._apply(client, self._expected, dry_run=True)
         listed = [plan for plan in plans if plan.outcome is not EnsureOutcome.PRUNED]
         votes_before, self._votes = self._votes, {}
@@ -139,7 +142,7 @@ class Voter:
         return effects
 
     async def _update_listed(
-        self, client: Client, plans: list[Ensured], votes_before: Mapping[int, tuple[str, int]], *, at_once: bool
+        self, client: "Client", plans: list[Ensured], votes_before: Mapping[int, tuple[str, int]], *, at_once: bool
     ) -> list[Ensured]:
         """Creates, changes or votes on the schedules that this code has."""
         chosen: dict[str, Mapping[str, str]] = {}
@@ -166,7 +169,7 @@ class Voter:
         return await self._apply(client, chosen) if chosen else []
 
     async def _may_replace(
-        self, client: Client, job: Job, differing: set[str], votes_before: Mapping[int, tuple[str, int]]
+        self, client: "Client", job: Job, differing: set[str], votes_before: Mapping[int, tuple[str, int]]
     ) -> bool:
         """Whether a worker may now apply its definition to the job. If not, it votes."""
         own, stored = labels.definition(self._specs[job.name]), labels.definitions_of(job)
@@ -188,7 +191,7 @@ class Voter:
         return False
 
     async def _vote_for(
-        self, client: Client, job: Job, vote: Vote, votes_before: Mapping[int, tuple[str, int]]
+        self, client: "Client", job: Job, vote: Vote, votes_before: Mapping[int, tuple[str, int]]
     ) -> bool:
         """Votes to change or remove the job if a vote is due, and returns whether the vote has won."""
         if not labels.has_room_for_vote(job):
@@ -209,7 +212,7 @@ class Voter:
             self._votes[job.id] = await self._vote(client, job, vote), 0
         return False
 
-    async def _vote(self, client: Client, job: Job, vote: Vote) -> str:
+    async def _vote(self, client: "Client", job: Job, vote: Vote) -> str:
         """Writes a vote unless the job has changed since it was read, and returns the vote's label."""
         label = vote.label()
         try:
@@ -220,7 +223,7 @@ class Voter:
             self._log_once(logging.WARNING, f"the schedule {job.name} stays as it is: {error}")
         return label
 
-    async def _restore_pause(self, client: Client, spec: JobSpec) -> None:
+    async def _restore_pause(self, client: "Client", spec: JobSpec) -> None:
         """If the schedule's last job ended while it was paused, creates a paused job to take its place.
 
         Workers of 0.3.0 remove paused schedules too. A job cannot be created paused, so it first gets a schedule that
@@ -234,7 +237,7 @@ class Voter:
             await client.pause(effect.id, note)
             logger.warning("the schedule %s starts paused, because nobody has resumed it", spec.name)
 
-    async def _search(self, client: Client, other_owners: set[str], owned: set[int]) -> None:
+    async def _search(self, client: "Client", other_owners: set[str], owned: set[int]) -> None:
         """Finds the obsolete schedules that the application has registered before it got or lost its name."""
         self._ignored.clear()
         found = {job.id: (job, "") for job in await _next_recurring(client) if job.id not in owned}
@@ -284,7 +287,7 @@ class Voter:
         return False
 
     async def _apply(
-        self, client: Client, schedules: Mapping[str, Mapping[str, str]], *, dry_run: bool = False
+        self, client: "Client", schedules: Mapping[str, Mapping[str, str]], *, dry_run: bool = False
     ) -> list[Ensured]:
         """Applies the schedules with these names and labels. A dry run also lists the owner's other jobs."""
         specs = [
@@ -305,7 +308,7 @@ class Voter:
             logger.log(level, "%s", message)
 
 
-async def _remove(client: Client, job: Job) -> Ensured:
+async def _remove(client: "Client", job: Job) -> Ensured:
     """Prunes the job, which lets its runs in progress finish.
 
     Pruning under the job's own owner would remove that owner's other schedules too, so the job moves to `_RETIRING`.
@@ -322,19 +325,19 @@ async def _remove(client: Client, job: Job) -> Ensured:
     )
 
 
-async def _find(client: Client, job: int | str) -> Job | None:
+async def _find(client: "Client", job: int | str) -> Job | None:
     try:
         return await client.get(job, linearizable=True)
     except JobNotFound:
         return None
 
 
-async def _was_cancelled(client: Client, name: str) -> bool:
+async def _was_cancelled(client: "Client", name: str) -> bool:
     job = await _find(client, name)
     return job is not None and job.state is JobState.CANCELLED
 
 
-async def _next_recurring(client: Client) -> list[Job]:
+async def _next_recurring(client: "Client") -> list[Job]:
     """Returns the recurring jobs that run next. It reads one page only, because a listing scans all of the jobs."""
     request = job_pb2.ListJobsRequest(
         filter=job_filter({"recurring": True}, client.namespace),
@@ -349,7 +352,7 @@ async def _next_recurring(client: Client) -> list[Job]:
     return [convert.job_value(job) for job in page.jobs]
 
 
-async def _last_pause_note(client: Client, name: str) -> str | None:
+async def _last_pause_note(client: "Client", name: str) -> str | None:
     """Returns the note if, by the audit trail, the last job of this name was paused and not resumed. Otherwise None."""
     request = audit_pb2.ListAuditRecordsRequest(filter=audit_pb2.AuditFilter(namespace=client.namespace, job_name=name))
     with contextlib.suppress(JobNotFound, UnknownName, NodeTooOld):

@@ -1,0 +1,55 @@
+"""The part of internals.py that every process needs. It imports neither Celery's worker nor its beat."""
+
+import inspect
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from celery import Celery, _state
+
+# The local variable that holds a celery.beat.Service, by the module and name of a function, and whether it has started.
+_BEAT_FRAMES = {("celery.beat", "start"): ("self", True), ("celery.apps.beat", "start_scheduler"): ("service", False)}
+
+
+class CallingBeat(NamedTuple):
+    service: Any
+    has_started: bool
+
+
+def apps_with_broker(url: str) -> list[Celery]:
+    apps = [app for app in list(_state._get_active_apps()) if app.configured]
+    return [app for app in apps if url in (app.conf.broker_read_url, app.conf.broker_write_url)]
+
+
+def calling_beat() -> CallingBeat | None:
+    """Returns the beat whose banner or loop has led to this call. One that is loading its scheduler does not count."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if found := _BEAT_FRAMES.get((frame.f_globals.get("__name__", ""), frame.f_code.co_name)):
+            variable, has_started = found
+            if hasattr(service := frame.f_locals.get(variable), "get_scheduler"):
+                return None if has_started and "scheduler" not in vars(service) else CallingBeat(service, has_started)
+        frame = frame.f_back
+    return None
+
+
+def before_beat_starts(service: Any, receiver: Callable[[Any], None]) -> None:
+    """The signal `beat_init` comes after the scheduler has loaded its state. Only the first receiver counts."""
+    if "start" in vars(service):
+        return
+    original = service.start
+
+    def start(*args: Any, **kwargs: Any) -> None:
+        try:
+            receiver(service)
+        except BaseException:
+            if "scheduler" in vars(service):
+                service.sync()
+            raise
+        original(*args, **kwargs)
+
+    service.start = start
+
+
+def embedded_beat(worker: Any) -> Any:
+    """Returns the service of `celery worker --beat`, or None."""
+    return getattr(getattr(worker, "beat", None), "service", None)
