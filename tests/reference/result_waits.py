@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from raftsched.api.executions.result_waits import IGNORED_EVENTS, MAX_IDS
+from raftsched.api.executions.long_polls import MAX_IDS
+from raftsched.api.executions.result_waits import IGNORED_EVENTS
 from raftsched.client.calls.waiting import never_runs
 from raftsched.state.queries.feed import FeedFilter, read_batch
 from raftsched.v1.execution_pb2 import WaitForResultsRequest

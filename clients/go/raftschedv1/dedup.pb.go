@@ -23,6 +23,80 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// What a KeyWrite does. A set exists from the first write that names it.
+type KeyAction int32
+
+const (
+	KeyAction_KEY_ACTION_UNSPECIFIED KeyAction = 0
+	// Stores `value` as the completed key `key`. With `set_name` it also joins that set, even if the key is final.
+	KeyAction_KEY_ACTION_PUT KeyAction = 1
+	// Removes the key, even if it is final or claimed.
+	KeyAction_KEY_ACTION_DELETE KeyAction = 2
+	// Adds the member `key` with its own copy of `value`, and stores no key. A member that has joined already keeps its
+	// position, and gets the new value.
+	KeyAction_KEY_ACTION_JOIN KeyAction = 3
+	// Removes the member `key`.
+	KeyAction_KEY_ACTION_LEAVE KeyAction = 4
+	// Sets the number of members at which the set is complete, apart from those that GROW adds.
+	KeyAction_KEY_ACTION_EXPECT KeyAction = 5
+	// Expects one more member, once for each `key`.
+	KeyAction_KEY_ACTION_GROW KeyAction = 6
+	// Starts a new generation of the set, without members or an expected size. `key` is an optional label: if the
+	// current generation has that label, the set is not cleared.
+	KeyAction_KEY_ACTION_CLEAR KeyAction = 7
+)
+
+// Enum value maps for KeyAction.
+var (
+	KeyAction_name = map[int32]string{
+		0: "KEY_ACTION_UNSPECIFIED",
+		1: "KEY_ACTION_PUT",
+		2: "KEY_ACTION_DELETE",
+		3: "KEY_ACTION_JOIN",
+		4: "KEY_ACTION_LEAVE",
+		5: "KEY_ACTION_EXPECT",
+		6: "KEY_ACTION_GROW",
+		7: "KEY_ACTION_CLEAR",
+	}
+	KeyAction_value = map[string]int32{
+		"KEY_ACTION_UNSPECIFIED": 0,
+		"KEY_ACTION_PUT":         1,
+		"KEY_ACTION_DELETE":      2,
+		"KEY_ACTION_JOIN":        3,
+		"KEY_ACTION_LEAVE":       4,
+		"KEY_ACTION_EXPECT":      5,
+		"KEY_ACTION_GROW":        6,
+		"KEY_ACTION_CLEAR":       7,
+	}
+)
+
+func (x KeyAction) Enum() *KeyAction {
+	p := new(KeyAction)
+	*p = x
+	return p
+}
+
+func (x KeyAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (KeyAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_dedup_proto_enumTypes[0].Descriptor()
+}
+
+func (KeyAction) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_dedup_proto_enumTypes[0]
+}
+
+func (x KeyAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use KeyAction.Descriptor instead.
+func (KeyAction) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{0}
+}
+
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "default" when empty.
@@ -628,6 +702,776 @@ func (*KeyOutcome_Claim) isKeyOutcome_Outcome() {}
 
 func (*KeyOutcome_Error) isKeyOutcome_Outcome() {}
 
+type WriteKeysRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// 1–250 writes, of up to 5 MiB together.
+	Writes []*KeyWrite `protobuf:"bytes,2,rep,name=writes,proto3" json:"writes,omitempty"`
+	// A random number for a series of calls that are made one after another. Each key, member and set remembers its last
+	// 16 writers, also for 10 minutes after a delete, and ignores their earlier writes. When unset, a repeated call
+	// counts as a new one.
+	Writer uint64 `protobuf:"fixed64,3,opt,name=writer,proto3" json:"writer,omitempty"`
+	// The number of the first write; the others count on from it. It must exceed the writer's earlier numbers.
+	Sequence      uint64 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteKeysRequest) Reset() {
+	*x = WriteKeysRequest{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteKeysRequest) ProtoMessage() {}
+
+func (x *WriteKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteKeysRequest.ProtoReflect.Descriptor instead.
+func (*WriteKeysRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *WriteKeysRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *WriteKeysRequest) GetWrites() []*KeyWrite {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *WriteKeysRequest) GetWriter() uint64 {
+	if x != nil {
+		return x.Writer
+	}
+	return 0
+}
+
+func (x *WriteKeysRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+type KeyWrite struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Action KeyAction              `protobuf:"varint,1,opt,name=action,proto3,enum=raftsched.v1.KeyAction" json:"action,omitempty"`
+	// 1–200 characters.
+	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Up to 4 MiB. Claim refuses a key whose value exceeds 64 KiB.
+	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// How long the key or the whole set is kept from now, 1 s to 100 years; 7 days when unset.
+	Keep *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Excludes `keep`.
+	KeepForever bool `protobuf:"varint,5,opt,name=keep_forever,json=keepForever,proto3" json:"keep_forever,omitempty"`
+	// Later puts leave the key's value and expiry unchanged, and later joins the member's value.
+	IsFinal bool `protobuf:"varint,6,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
+	// 1–200 characters. Sets and keys have separate names.
+	SetName string `protobuf:"bytes,7,opt,name=set_name,json=setName,proto3" json:"set_name,omitempty"`
+	// Members without a position come last.
+	Position *uint32 `protobuf:"varint,8,opt,name=position,proto3,oneof" json:"position,omitempty"`
+	// Only for EXPECT.
+	Size          uint32 `protobuf:"varint,9,opt,name=size,proto3" json:"size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyWrite) Reset() {
+	*x = KeyWrite{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyWrite) ProtoMessage() {}
+
+func (x *KeyWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyWrite.ProtoReflect.Descriptor instead.
+func (*KeyWrite) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *KeyWrite) GetAction() KeyAction {
+	if x != nil {
+		return x.Action
+	}
+	return KeyAction_KEY_ACTION_UNSPECIFIED
+}
+
+func (x *KeyWrite) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *KeyWrite) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *KeyWrite) GetKeep() *durationpb.Duration {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+func (x *KeyWrite) GetKeepForever() bool {
+	if x != nil {
+		return x.KeepForever
+	}
+	return false
+}
+
+func (x *KeyWrite) GetIsFinal() bool {
+	if x != nil {
+		return x.IsFinal
+	}
+	return false
+}
+
+func (x *KeyWrite) GetSetName() string {
+	if x != nil {
+		return x.SetName
+	}
+	return ""
+}
+
+func (x *KeyWrite) GetPosition() uint32 {
+	if x != nil && x.Position != nil {
+		return *x.Position
+	}
+	return 0
+}
+
+func (x *KeyWrite) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+type WriteKeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each write: its set as it was afterwards. It is empty for a write without a set.
+	Sets          []*SetStatus `protobuf:"bytes,1,rep,name=sets,proto3" json:"sets,omitempty"`
+	Index         uint64       `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteKeysResponse) Reset() {
+	*x = WriteKeysResponse{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteKeysResponse) ProtoMessage() {}
+
+func (x *WriteKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteKeysResponse.ProtoReflect.Descriptor instead.
+func (*WriteKeysResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *WriteKeysResponse) GetSets() []*SetStatus {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
+func (x *WriteKeysResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type SetStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Changes when the set is cleared, or is written again after it has expired.
+	Generation  uint64 `protobuf:"fixed64,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	MemberCount uint64 `protobuf:"varint,2,opt,name=member_count,json=memberCount,proto3" json:"member_count,omitempty"`
+	// Set from the moment at which the generation first has its expected size: to the member whose join completed it, or
+	// to "" if EXPECT did.
+	CompletedBy   *string `protobuf:"bytes,3,opt,name=completed_by,json=completedBy,proto3,oneof" json:"completed_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetStatus) Reset() {
+	*x = SetStatus{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetStatus) ProtoMessage() {}
+
+func (x *SetStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetStatus.ProtoReflect.Descriptor instead.
+func (*SetStatus) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SetStatus) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *SetStatus) GetMemberCount() uint64 {
+	if x != nil {
+		return x.MemberCount
+	}
+	return 0
+}
+
+func (x *SetStatus) GetCompletedBy() string {
+	if x != nil && x.CompletedBy != nil {
+		return *x.CompletedBy
+	}
+	return ""
+}
+
+type GetKeysRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// 1–1,000 keys.
+	Keys []*KeyVersion `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	// How long to wait while no key differs, up to 25 s. A key that expires does not end the wait.
+	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetKeysRequest) Reset() {
+	*x = GetKeysRequest{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetKeysRequest) ProtoMessage() {}
+
+func (x *GetKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetKeysRequest.ProtoReflect.Descriptor instead.
+func (*GetKeysRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GetKeysRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *GetKeysRequest) GetKeys() []*KeyVersion {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *GetKeysRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+type KeyVersion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The version that the caller has seen last. 0 stands for a key without a value.
+	Version       uint64 `protobuf:"fixed64,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyVersion) Reset() {
+	*x = KeyVersion{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyVersion) ProtoMessage() {}
+
+func (x *KeyVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyVersion.ProtoReflect.Descriptor instead.
+func (*KeyVersion) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *KeyVersion) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *KeyVersion) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+type GetKeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the request.
+	Values []*KeyValue `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	// True if the response was cut after 1 MiB. Ask again for the keys after the last one in `values`.
+	HasMore       bool   `protobuf:"varint,2,opt,name=has_more,json=hasMore,proto3" json:"has_more,omitempty"`
+	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetKeysResponse) Reset() {
+	*x = GetKeysResponse{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetKeysResponse) ProtoMessage() {}
+
+func (x *GetKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetKeysResponse.ProtoReflect.Descriptor instead.
+func (*GetKeysResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *GetKeysResponse) GetValues() []*KeyValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *GetKeysResponse) GetHasMore() bool {
+	if x != nil {
+		return x.HasMore
+	}
+	return false
+}
+
+func (x *GetKeysResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type KeyValue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// Changes with each value. It is 0 if the key is missing, has expired, or is claimed and not completed.
+	Version       uint64 `protobuf:"fixed64,3,opt,name=version,proto3" json:"version,omitempty"`
+	IsFinal       bool   `protobuf:"varint,4,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyValue) Reset() {
+	*x = KeyValue{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyValue) ProtoMessage() {}
+
+func (x *KeyValue) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
+func (*KeyValue) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *KeyValue) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *KeyValue) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *KeyValue) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *KeyValue) GetIsFinal() bool {
+	if x != nil {
+		return x.IsFinal
+	}
+	return false
+}
+
+type ListSetMembersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	SetName   string `protobuf:"bytes,2,opt,name=set_name,json=setName,proto3" json:"set_name,omitempty"`
+	// If set, the call fails with INVALID_ARGUMENT unless the set still has this generation.
+	Generation uint64 `protobuf:"fixed64,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Up to 1,000; 100 when unset. A page also ends after 1 MiB of values.
+	PageSize      uint32       `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken     string       `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSetMembersRequest) Reset() {
+	*x = ListSetMembersRequest{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSetMembersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSetMembersRequest) ProtoMessage() {}
+
+func (x *ListSetMembersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSetMembersRequest.ProtoReflect.Descriptor instead.
+func (*ListSetMembersRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ListSetMembersRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListSetMembersRequest) GetSetName() string {
+	if x != nil {
+		return x.SetName
+	}
+	return ""
+}
+
+func (x *ListSetMembersRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ListSetMembersRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListSetMembersRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListSetMembersRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type ListSetMembersResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Members []*SetMember           `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Empty if the set does not exist.
+	Status        *SetStatus `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	Index         uint64     `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSetMembersResponse) Reset() {
+	*x = ListSetMembersResponse{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSetMembersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSetMembersResponse) ProtoMessage() {}
+
+func (x *ListSetMembersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSetMembersResponse.ProtoReflect.Descriptor instead.
+func (*ListSetMembersResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ListSetMembersResponse) GetMembers() []*SetMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *ListSetMembersResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListSetMembersResponse) GetStatus() *SetStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+func (x *ListSetMembersResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type SetMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Position      *uint32                `protobuf:"varint,3,opt,name=position,proto3,oneof" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetMember) Reset() {
+	*x = SetMember{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMember) ProtoMessage() {}
+
+func (x *SetMember) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMember.ProtoReflect.Descriptor instead.
+func (*SetMember) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SetMember) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetMember) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *SetMember) GetPosition() uint32 {
+	if x != nil && x.Position != nil {
+		return *x.Position
+	}
+	return 0
+}
+
 var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
@@ -680,11 +1524,86 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"completion\x123\n" +
 	"\x05claim\x18\x02 \x01(\v2\x1b.raftsched.v1.ClaimResponseH\x00R\x05claim\x121\n" +
 	"\x05error\x18\x03 \x01(\v2\x19.raftsched.v1.CreateErrorH\x00R\x05errorB\t\n" +
-	"\aoutcome2\xf8\x01\n" +
+	"\aoutcome\"\x94\x01\n" +
+	"\x10WriteKeysRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12.\n" +
+	"\x06writes\x18\x02 \x03(\v2\x16.raftsched.v1.KeyWriteR\x06writes\x12\x16\n" +
+	"\x06writer\x18\x03 \x01(\x06R\x06writer\x12\x1a\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xad\x02\n" +
+	"\bKeyWrite\x12/\n" +
+	"\x06action\x18\x01 \x01(\x0e2\x17.raftsched.v1.KeyActionR\x06action\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12-\n" +
+	"\x04keep\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12!\n" +
+	"\fkeep_forever\x18\x05 \x01(\bR\vkeepForever\x12\x19\n" +
+	"\bis_final\x18\x06 \x01(\bR\aisFinal\x12\x19\n" +
+	"\bset_name\x18\a \x01(\tR\asetName\x12\x1f\n" +
+	"\bposition\x18\b \x01(\rH\x00R\bposition\x88\x01\x01\x12\x12\n" +
+	"\x04size\x18\t \x01(\rR\x04sizeB\v\n" +
+	"\t_position\"V\n" +
+	"\x11WriteKeysResponse\x12+\n" +
+	"\x04sets\x18\x01 \x03(\v2\x17.raftsched.v1.SetStatusR\x04sets\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x87\x01\n" +
+	"\tSetStatus\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x06R\n" +
+	"generation\x12!\n" +
+	"\fmember_count\x18\x02 \x01(\x04R\vmemberCount\x12&\n" +
+	"\fcompleted_by\x18\x03 \x01(\tH\x00R\vcompletedBy\x88\x01\x01B\x0f\n" +
+	"\r_completed_by\"\x8b\x01\n" +
+	"\x0eGetKeysRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
+	"\x04keys\x18\x02 \x03(\v2\x18.raftsched.v1.KeyVersionR\x04keys\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"8\n" +
+	"\n" +
+	"KeyVersion\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x06R\aversion\"r\n" +
+	"\x0fGetKeysResponse\x12.\n" +
+	"\x06values\x18\x01 \x03(\v2\x16.raftsched.v1.KeyValueR\x06values\x12\x19\n" +
+	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"g\n" +
+	"\bKeyValue\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x06R\aversion\x12\x19\n" +
+	"\bis_final\x18\x04 \x01(\bR\aisFinal\"\xdb\x01\n" +
+	"\x15ListSetMembersRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x19\n" +
+	"\bset_name\x18\x02 \x01(\tR\asetName\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x06R\n" +
+	"generation\x12\x1b\n" +
+	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12-\n" +
+	"\x04read\x18\x06 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xba\x01\n" +
+	"\x16ListSetMembersResponse\x121\n" +
+	"\amembers\x18\x01 \x03(\v2\x17.raftsched.v1.SetMemberR\amembers\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12/\n" +
+	"\x06status\x18\x03 \x01(\v2\x17.raftsched.v1.SetStatusR\x06status\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"a\n" +
+	"\tSetMember\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x1f\n" +
+	"\bposition\x18\x03 \x01(\rH\x00R\bposition\x88\x01\x01B\v\n" +
+	"\t_position*\xbf\x01\n" +
+	"\tKeyAction\x12\x1a\n" +
+	"\x16KEY_ACTION_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eKEY_ACTION_PUT\x10\x01\x12\x15\n" +
+	"\x11KEY_ACTION_DELETE\x10\x02\x12\x13\n" +
+	"\x0fKEY_ACTION_JOIN\x10\x03\x12\x14\n" +
+	"\x10KEY_ACTION_LEAVE\x10\x04\x12\x15\n" +
+	"\x11KEY_ACTION_EXPECT\x10\x05\x12\x13\n" +
+	"\x0fKEY_ACTION_GROW\x10\x06\x12\x14\n" +
+	"\x10KEY_ACTION_CLEAR\x10\a2\xeb\x03\n" +
 	"\fDedupService\x12@\n" +
 	"\x05Claim\x12\x1a.raftsched.v1.ClaimRequest\x1a\x1b.raftsched.v1.ClaimResponse\x12I\n" +
 	"\bComplete\x12\x1d.raftsched.v1.CompleteRequest\x1a\x1e.raftsched.v1.CompleteResponse\x12[\n" +
-	"\x0eBulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponseB\x86\x01\n" +
+	"\x0eBulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponse\x12L\n" +
+	"\tWriteKeys\x12\x1e.raftsched.v1.WriteKeysRequest\x1a\x1f.raftsched.v1.WriteKeysResponse\x12F\n" +
+	"\aGetKeys\x12\x1c.raftsched.v1.GetKeysRequest\x1a\x1d.raftsched.v1.GetKeysResponse\x12[\n" +
+	"\x0eListSetMembers\x12#.raftsched.v1.ListSetMembersRequest\x1a$.raftsched.v1.ListSetMembersResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"DedupProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -700,45 +1619,75 @@ func file_raftsched_v1_dedup_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_dedup_proto_rawDescData
 }
 
-var file_raftsched_v1_dedup_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_raftsched_v1_dedup_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_raftsched_v1_dedup_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_raftsched_v1_dedup_proto_goTypes = []any{
-	(*ClaimRequest)(nil),           // 0: raftsched.v1.ClaimRequest
-	(*ClaimResponse)(nil),          // 1: raftsched.v1.ClaimResponse
-	(*CompleteRequest)(nil),        // 2: raftsched.v1.CompleteRequest
-	(*KeyPut)(nil),                 // 3: raftsched.v1.KeyPut
-	(*CompleteResponse)(nil),       // 4: raftsched.v1.CompleteResponse
-	(*BulkChangeKeysRequest)(nil),  // 5: raftsched.v1.BulkChangeKeysRequest
-	(*BulkChangeKeysResponse)(nil), // 6: raftsched.v1.BulkChangeKeysResponse
-	(*KeyOutcome)(nil),             // 7: raftsched.v1.KeyOutcome
-	(*durationpb.Duration)(nil),    // 8: google.protobuf.Duration
-	(*StepCall)(nil),               // 9: raftsched.v1.StepCall
-	(*timestamppb.Timestamp)(nil),  // 10: google.protobuf.Timestamp
-	(*CreateError)(nil),            // 11: raftsched.v1.CreateError
+	(KeyAction)(0),                 // 0: raftsched.v1.KeyAction
+	(*ClaimRequest)(nil),           // 1: raftsched.v1.ClaimRequest
+	(*ClaimResponse)(nil),          // 2: raftsched.v1.ClaimResponse
+	(*CompleteRequest)(nil),        // 3: raftsched.v1.CompleteRequest
+	(*KeyPut)(nil),                 // 4: raftsched.v1.KeyPut
+	(*CompleteResponse)(nil),       // 5: raftsched.v1.CompleteResponse
+	(*BulkChangeKeysRequest)(nil),  // 6: raftsched.v1.BulkChangeKeysRequest
+	(*BulkChangeKeysResponse)(nil), // 7: raftsched.v1.BulkChangeKeysResponse
+	(*KeyOutcome)(nil),             // 8: raftsched.v1.KeyOutcome
+	(*WriteKeysRequest)(nil),       // 9: raftsched.v1.WriteKeysRequest
+	(*KeyWrite)(nil),               // 10: raftsched.v1.KeyWrite
+	(*WriteKeysResponse)(nil),      // 11: raftsched.v1.WriteKeysResponse
+	(*SetStatus)(nil),              // 12: raftsched.v1.SetStatus
+	(*GetKeysRequest)(nil),         // 13: raftsched.v1.GetKeysRequest
+	(*KeyVersion)(nil),             // 14: raftsched.v1.KeyVersion
+	(*GetKeysResponse)(nil),        // 15: raftsched.v1.GetKeysResponse
+	(*KeyValue)(nil),               // 16: raftsched.v1.KeyValue
+	(*ListSetMembersRequest)(nil),  // 17: raftsched.v1.ListSetMembersRequest
+	(*ListSetMembersResponse)(nil), // 18: raftsched.v1.ListSetMembersResponse
+	(*SetMember)(nil),              // 19: raftsched.v1.SetMember
+	(*durationpb.Duration)(nil),    // 20: google.protobuf.Duration
+	(*StepCall)(nil),               // 21: raftsched.v1.StepCall
+	(*timestamppb.Timestamp)(nil),  // 22: google.protobuf.Timestamp
+	(*CreateError)(nil),            // 23: raftsched.v1.CreateError
+	(*ReadOptions)(nil),            // 24: raftsched.v1.ReadOptions
 }
 var file_raftsched_v1_dedup_proto_depIdxs = []int32{
-	8,  // 0: raftsched.v1.ClaimRequest.keep:type_name -> google.protobuf.Duration
-	9,  // 1: raftsched.v1.ClaimRequest.step:type_name -> raftsched.v1.StepCall
-	10, // 2: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
-	9,  // 3: raftsched.v1.CompleteRequest.step:type_name -> raftsched.v1.StepCall
-	3,  // 4: raftsched.v1.CompleteRequest.put:type_name -> raftsched.v1.KeyPut
-	8,  // 5: raftsched.v1.KeyPut.keep:type_name -> google.protobuf.Duration
-	2,  // 6: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
-	0,  // 7: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
-	7,  // 8: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
-	4,  // 9: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
-	1,  // 10: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
-	11, // 11: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
-	0,  // 12: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
-	2,  // 13: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
-	5,  // 14: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
-	1,  // 15: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
-	4,  // 16: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
-	6,  // 17: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
-	15, // [15:18] is the sub-list for method output_type
-	12, // [12:15] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 0: raftsched.v1.ClaimRequest.keep:type_name -> google.protobuf.Duration
+	21, // 1: raftsched.v1.ClaimRequest.step:type_name -> raftsched.v1.StepCall
+	22, // 2: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
+	21, // 3: raftsched.v1.CompleteRequest.step:type_name -> raftsched.v1.StepCall
+	4,  // 4: raftsched.v1.CompleteRequest.put:type_name -> raftsched.v1.KeyPut
+	20, // 5: raftsched.v1.KeyPut.keep:type_name -> google.protobuf.Duration
+	3,  // 6: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
+	1,  // 7: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
+	8,  // 8: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
+	5,  // 9: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
+	2,  // 10: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
+	23, // 11: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
+	10, // 12: raftsched.v1.WriteKeysRequest.writes:type_name -> raftsched.v1.KeyWrite
+	0,  // 13: raftsched.v1.KeyWrite.action:type_name -> raftsched.v1.KeyAction
+	20, // 14: raftsched.v1.KeyWrite.keep:type_name -> google.protobuf.Duration
+	12, // 15: raftsched.v1.WriteKeysResponse.sets:type_name -> raftsched.v1.SetStatus
+	14, // 16: raftsched.v1.GetKeysRequest.keys:type_name -> raftsched.v1.KeyVersion
+	20, // 17: raftsched.v1.GetKeysRequest.wait:type_name -> google.protobuf.Duration
+	16, // 18: raftsched.v1.GetKeysResponse.values:type_name -> raftsched.v1.KeyValue
+	24, // 19: raftsched.v1.ListSetMembersRequest.read:type_name -> raftsched.v1.ReadOptions
+	19, // 20: raftsched.v1.ListSetMembersResponse.members:type_name -> raftsched.v1.SetMember
+	12, // 21: raftsched.v1.ListSetMembersResponse.status:type_name -> raftsched.v1.SetStatus
+	1,  // 22: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
+	3,  // 23: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
+	6,  // 24: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
+	9,  // 25: raftsched.v1.DedupService.WriteKeys:input_type -> raftsched.v1.WriteKeysRequest
+	13, // 26: raftsched.v1.DedupService.GetKeys:input_type -> raftsched.v1.GetKeysRequest
+	17, // 27: raftsched.v1.DedupService.ListSetMembers:input_type -> raftsched.v1.ListSetMembersRequest
+	2,  // 28: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
+	5,  // 29: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
+	7,  // 30: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
+	11, // 31: raftsched.v1.DedupService.WriteKeys:output_type -> raftsched.v1.WriteKeysResponse
+	15, // 32: raftsched.v1.DedupService.GetKeys:output_type -> raftsched.v1.GetKeysResponse
+	18, // 33: raftsched.v1.DedupService.ListSetMembers:output_type -> raftsched.v1.ListSetMembersResponse
+	28, // [28:34] is the sub-list for method output_type
+	22, // [22:28] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_dedup_proto_init() }
@@ -754,18 +1703,22 @@ func file_raftsched_v1_dedup_proto_init() {
 		(*KeyOutcome_Claim)(nil),
 		(*KeyOutcome_Error)(nil),
 	}
+	file_raftsched_v1_dedup_proto_msgTypes[9].OneofWrappers = []any{}
+	file_raftsched_v1_dedup_proto_msgTypes[11].OneofWrappers = []any{}
+	file_raftsched_v1_dedup_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_dedup_proto_rawDesc), len(file_raftsched_v1_dedup_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   8,
+			NumEnums:      1,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_raftsched_v1_dedup_proto_goTypes,
 		DependencyIndexes: file_raftsched_v1_dedup_proto_depIdxs,
+		EnumInfos:         file_raftsched_v1_dedup_proto_enumTypes,
 		MessageInfos:      file_raftsched_v1_dedup_proto_msgTypes,
 	}.Build()
 	File_raftsched_v1_dedup_proto = out.File

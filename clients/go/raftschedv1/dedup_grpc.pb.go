@@ -22,6 +22,9 @@ const (
 	DedupService_Claim_FullMethodName          = "/raftsched.v1.DedupService/Claim"
 	DedupService_Complete_FullMethodName       = "/raftsched.v1.DedupService/Complete"
 	DedupService_BulkChangeKeys_FullMethodName = "/raftsched.v1.DedupService/BulkChangeKeys"
+	DedupService_WriteKeys_FullMethodName      = "/raftsched.v1.DedupService/WriteKeys"
+	DedupService_GetKeys_FullMethodName        = "/raftsched.v1.DedupService/GetKeys"
+	DedupService_ListSetMembers_FullMethodName = "/raftsched.v1.DedupService/ListSetMembers"
 )
 
 // DedupServiceClient is the client API for DedupService service.
@@ -29,7 +32,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-// Claim returns.
+// Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
 type DedupServiceClient interface {
 	// Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
 	// owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
@@ -41,6 +44,14 @@ type DedupServiceClient interface {
 	// Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
 	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(ctx context.Context, in *BulkChangeKeysRequest, opts ...grpc.CallOption) (*BulkChangeKeysResponse, error)
+	// Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+	// `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+	WriteKeys(ctx context.Context, in *WriteKeysRequest, opts ...grpc.CallOption) (*WriteKeysResponse, error)
+	// Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+	// fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+	GetKeys(ctx context.Context, in *GetKeysRequest, opts ...grpc.CallOption) (*GetKeysResponse, error)
+	// Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+	ListSetMembers(ctx context.Context, in *ListSetMembersRequest, opts ...grpc.CallOption) (*ListSetMembersResponse, error)
 }
 
 type dedupServiceClient struct {
@@ -81,12 +92,42 @@ func (c *dedupServiceClient) BulkChangeKeys(ctx context.Context, in *BulkChangeK
 	return out, nil
 }
 
+func (c *dedupServiceClient) WriteKeys(ctx context.Context, in *WriteKeysRequest, opts ...grpc.CallOption) (*WriteKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WriteKeysResponse)
+	err := c.cc.Invoke(ctx, DedupService_WriteKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dedupServiceClient) GetKeys(ctx context.Context, in *GetKeysRequest, opts ...grpc.CallOption) (*GetKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetKeysResponse)
+	err := c.cc.Invoke(ctx, DedupService_GetKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dedupServiceClient) ListSetMembers(ctx context.Context, in *ListSetMembersRequest, opts ...grpc.CallOption) (*ListSetMembersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSetMembersResponse)
+	err := c.cc.Invoke(ctx, DedupService_ListSetMembers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DedupServiceServer is the server API for DedupService service.
 // All implementations must embed UnimplementedDedupServiceServer
 // for forward compatibility.
 //
 // Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-// Claim returns.
+// Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
 type DedupServiceServer interface {
 	// Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
 	// owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
@@ -98,6 +139,14 @@ type DedupServiceServer interface {
 	// Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
 	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(context.Context, *BulkChangeKeysRequest) (*BulkChangeKeysResponse, error)
+	// Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+	// `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+	WriteKeys(context.Context, *WriteKeysRequest) (*WriteKeysResponse, error)
+	// Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+	// fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+	GetKeys(context.Context, *GetKeysRequest) (*GetKeysResponse, error)
+	// Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+	ListSetMembers(context.Context, *ListSetMembersRequest) (*ListSetMembersResponse, error)
 	mustEmbedUnimplementedDedupServiceServer()
 }
 
@@ -116,6 +165,15 @@ func (UnimplementedDedupServiceServer) Complete(context.Context, *CompleteReques
 }
 func (UnimplementedDedupServiceServer) BulkChangeKeys(context.Context, *BulkChangeKeysRequest) (*BulkChangeKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BulkChangeKeys not implemented")
+}
+func (UnimplementedDedupServiceServer) WriteKeys(context.Context, *WriteKeysRequest) (*WriteKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method WriteKeys not implemented")
+}
+func (UnimplementedDedupServiceServer) GetKeys(context.Context, *GetKeysRequest) (*GetKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetKeys not implemented")
+}
+func (UnimplementedDedupServiceServer) ListSetMembers(context.Context, *ListSetMembersRequest) (*ListSetMembersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSetMembers not implemented")
 }
 func (UnimplementedDedupServiceServer) mustEmbedUnimplementedDedupServiceServer() {}
 func (UnimplementedDedupServiceServer) testEmbeddedByValue()                      {}
@@ -192,6 +250,60 @@ func _DedupService_BulkChangeKeys_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _DedupService_WriteKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WriteKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DedupServiceServer).WriteKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DedupService_WriteKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DedupServiceServer).WriteKeys(ctx, req.(*WriteKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _DedupService_GetKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DedupServiceServer).GetKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DedupService_GetKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DedupServiceServer).GetKeys(ctx, req.(*GetKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _DedupService_ListSetMembers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSetMembersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DedupServiceServer).ListSetMembers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DedupService_ListSetMembers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DedupServiceServer).ListSetMembers(ctx, req.(*ListSetMembersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // DedupService_ServiceDesc is the grpc.ServiceDesc for DedupService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -210,6 +322,18 @@ var DedupService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BulkChangeKeys",
 			Handler:    _DedupService_BulkChangeKeys_Handler,
+		},
+		{
+			MethodName: "WriteKeys",
+			Handler:    _DedupService_WriteKeys_Handler,
+		},
+		{
+			MethodName: "GetKeys",
+			Handler:    _DedupService_GetKeys_Handler,
+		},
+		{
+			MethodName: "ListSetMembers",
+			Handler:    _DedupService_ListSetMembers_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

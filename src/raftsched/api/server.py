@@ -266,7 +266,7 @@ def _public_services(
         _service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate, wall_ms)),
         _service(alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
         _service(event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
-        _service(dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
+        _service(dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate, wall_ms)),
         _service(child_pb2_grpc.add_ChildServiceServicer_to_server, ChildService(gate, wall_ms)),
         _service(backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         _service(limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),

@@ -62,6 +62,7 @@ _EXPORTS = {
     "health": "ClusterHealth DiskForecast HealthProblem HealthProblemKind Storage Verdict",
     "input_warnings": "InputWarning",
     "journals": "JournalEntry JournalEntryType JournalOutcome",
+    "key_values": "KeyValue KeyWrite SetStatus",
     "messages.failure_reports": "PlainFailure",
     "messages.filters": "DeadLetterFilter ExecutionFilter JobFilter",
     "outcomes": "PermanentError RetryAfter Snooze StepFailed Suspended",
@@ -215,6 +216,7 @@ if TYPE_CHECKING:
     from raftsched.client.health import ClusterHealth, DiskForecast, HealthProblem, HealthProblemKind, Storage, Verdict
     from raftsched.client.input_warnings import InputWarning
     from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
+    from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
     from raftsched.client.messages.failure_reports import PlainFailure
     from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
     from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
@@ -411,6 +413,8 @@ __all__ = [
     "KeyBusy",
     "KeyClaim",
     "KeyNotOwned",
+    "KeyValue",
+    "KeyWrite",
     "LeaseOver",
     "Limit",
     "LimitScope",
@@ -481,6 +485,7 @@ __all__ = [
     "SchedulePreview",
     "Sender",
     "Sent",
+    "SetStatus",
     "SignalConflict",
     "SkipReason",
     "SkippedOccurrence",

@@ -22,6 +22,7 @@ from raftsched.client.calls.explain_calls import ExplainCalls
 from raftsched.client.calls.forecast_calls import ForecastCalls
 from raftsched.client.calls.job_calls import JobCalls
 from raftsched.client.calls.key_calls import KeyCalls
+from raftsched.client.calls.key_value_calls import KeyValueCalls
 from raftsched.client.calls.limit_calls import LimitCalls
 from raftsched.client.calls.output_calls import OutputCalls
 from raftsched.client.calls.queue_calls import QueueCalls
@@ -69,6 +70,7 @@ class Client(
     ForecastCalls,
     QueueCalls,
     KeyCalls,
+    KeyValueCalls,
     LimitCalls,
     OutputCalls,
     WaitCalls,

@@ -21,6 +21,7 @@ from raftsched.store.keys import ID_BYTES
 # a released lease, and would make it a lost one if it came first.
 MERGED_AT_ONCE = {
     "change_keys": DEDUP_BULK_MAX_REQUESTS,
+    "write_keys": DEDUP_BULK_MAX_REQUESTS,
     "spawn_children": 1,
     "cancel_children": 1,
     "check_wait": 1,

@@ -36,7 +36,7 @@ TIMEOUT_S = 5.0 - LONGEST_WAIT_IF_BEHIND_S
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
 # The operations that may have a large payload or result.
-_MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children")
+_MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children", "write_keys")
 
 
 @dataclass(slots=True, eq=False)

@@ -12,7 +12,7 @@ from enum import IntEnum
 from itertools import pairwise
 from typing import NamedTuple
 
-from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
+from raftsched.model.limits import DAY_MS, DEDUP_KEEP_DEFAULT_MS, HOUR_MS, MINUTE_MS, SECOND_MS
 
 _PERIODS = 3
 _PERIOD_LENGTHS_MS = (7 * DAY_MS, DAY_MS, HOUR_MS, 5 * MINUTE_MS, 20 * SECOND_MS)
@@ -45,6 +45,30 @@ class Bound(NamedTuple):
 
     age_ms: int
     most_bytes: float = math.inf
+
+
+class KeyLifetimes:
+    """Estimates how long the keys that are being added stay, which their writers decide. It is a mean by size."""
+
+    # What a key takes besides its value.
+    _KEY_BYTES = 200
+
+    def __init__(self) -> None:
+        self._bytes = self._byte_ms = 0.0
+
+    def add(self, count: int, value_bytes: int, keep_ms: int) -> None:
+        size_bytes = count * (self._KEY_BYTES + value_bytes)
+        self._bytes += size_bytes
+        self._byte_ms += size_bytes * min(keep_ms, _HORIZON_MS)
+
+    def mean_ms(self, stored_bytes: int) -> int:
+        """Returns the estimate. From now on, the keys so far weigh no more than the `stored_bytes` that remain."""
+        if not self._bytes:
+            return DEDUP_KEEP_DEFAULT_MS
+        mean_ms = self._byte_ms / self._bytes
+        self._bytes = min(self._bytes, stored_bytes)
+        self._byte_ms = self._bytes * mean_ms
+        return round(mean_ms)
 
 
 class Forecast(NamedTuple):

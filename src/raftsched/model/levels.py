@@ -182,6 +182,7 @@ FAILURES_BY_TASK = 6  # A failure group has one task, and its pattern omits quot
 HANDLER_HISTORY = 6  # The outcomes, waits and run times of each handler are stored by time.
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
 FIFO_JOBS = 6  # Jobs can ask to start in the order in which they came due, across handlers.
+KEY_VALUES = 6  # Dedup keys have versions and large or final values, can be deleted, and can join sets.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 

@@ -151,6 +151,8 @@ DEDUP_BULK_MAX_REQUESTS = 250
 DEDUP_KEEP_MIN_MS = SECOND_MS
 DEDUP_KEEP_DEFAULT_MS = 7 * DAY_MS
 DEDUP_KEEP_MAX_MS = YEAR_MS
+# A value that WriteKeys stores goes through the log of every node, as a result does.
+KEY_VALUE_MAX_BYTES = RESULT_MAX_BYTES
 # These bound an error's class and its base classes. Deep hierarchies have about ten.
 ERROR_CLASS_MAX_LENGTH = 200
 ERROR_CLASSES_MAX_COUNT = 16

@@ -11,8 +11,7 @@ import zlib
 
 from raftsched.internal.v1 import report_pb2
 from raftsched.model import growth
-from raftsched.model.growth import Bound, Part, Sample
-from raftsched.model.limits import DEDUP_KEEP_DEFAULT_MS
+from raftsched.model.growth import Bound, KeyLifetimes, Part, Sample
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.disk_watch import DiskReading
 from raftsched.store.environment import Store, View
@@ -30,8 +29,8 @@ _SAMPLE = struct.Struct(f">q{len(Part)}Q")
 class DiskForecaster:
     """This node's samples. Only the core thread uses it."""
 
-    def __init__(self, store: Store, settings: RetentionSettings) -> None:
-        self._store, self._settings = store, settings
+    def __init__(self, store: Store, settings: RetentionSettings, key_lifetimes: KeyLifetimes) -> None:
+        self._store, self._settings, self._key_lifetimes = store, settings, key_lifetimes
         self._file = store.path / FILE_NAME
         self._samples = self._load()
         # The monotonic times at which the next sample and the next save are due.
@@ -46,7 +45,7 @@ class DiskForecaster:
         self._sample_s = now_s + SAMPLE_EVERY_S
         with self._store.read() as view:
             used, sizes = view.used_bytes, part_bytes(view)
-            bounds = self._bounds(view, sizes[Part.AUDIT])
+            bounds = self._bounds(view, sizes[Part.AUDIT], sizes[Part.DEDUP_KEYS])
         self._samples = growth.with_sample(self._samples, Sample(now_ms, tuple(sizes.values())))
         room = max(0, disk.free + disk.reusable - disk.reserve)
         evicts = 0 < budget.budget_bytes < used + room and not budget.is_unmet
@@ -61,13 +60,13 @@ class DiskForecaster:
             disk_bytes=disk.total, state_bytes=used, room_bytes=room, is_urgent=found.is_urgent, **found._asdict()
         )
 
-    def _bounds(self, view: View, audit_bytes: int) -> dict[Part, Bound]:
+    def _bounds(self, view: View, audit_bytes: int, key_bytes: int) -> dict[Part, Bound]:
         settings = self._settings
         records = max(1, view.entries(view.tables.audit), view.entries(view.tables.audit_creates))
         return {
             Part.JOBS: Bound(settings.age_ms),
             Part.REQUEST_IDS: Bound(settings.request_id_age_ms),
-            Part.DEDUP_KEYS: Bound(DEDUP_KEEP_DEFAULT_MS),
+            Part.DEDUP_KEYS: Bound(self._key_lifetimes.mean_ms(key_bytes)),
             Part.AUDIT: Bound(settings.audit_age_ms, audit_bytes * settings.audit_records / records or math.inf),
         }
 

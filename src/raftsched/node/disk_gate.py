@@ -6,6 +6,7 @@ A worker keeps a refused report and its lease, and sends the report again, so no
 
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import key_writes
 from raftsched.model.errors import TooManyRequests
 from raftsched.node.disk_watch import COPIES, DiskWatch
 from raftsched.state.results import Rejected, Result
@@ -13,7 +14,7 @@ from raftsched.state.results import Rejected, Result
 # The operations that carry data, each with the size up to which it always passes. The API has already refused the small
 # commands that add work, so those that arrive here are retries, changes of settings, or the ends of running steps.
 _EXEMPT_BYTES = {
-    **dict.fromkeys(("ack", "fail", "keep_notes", "signal_job", "check_wait"), 0),
+    **dict.fromkeys(("ack", "fail", "keep_notes", "signal_job", "check_wait", "write_keys"), 0),
     **dict.fromkeys(("create_jobs", "create_many", "spawn_children", "trigger_job", "ensure"), 4096),
     **dict.fromkeys(("change_keys", "amend_journal", "update_job", "put_calendar"), 4096),
 }
@@ -33,6 +34,8 @@ class DiskGate:
         """Returns the callback with which to propose the command, or rejects the command and returns None."""
         exempt_bytes = _EXEMPT_BYTES.get(operation := command.WhichOneof("op") or "")
         if exempt_bytes is None or (size_bytes := command.ByteSize()) <= exempt_bytes:
+            return on_result
+        if operation == "write_keys" and all(map(key_writes.only_removes, command.write_keys.calls)):
             return on_result
         watch = self._watch
         admissible = watch.admissible_bytes() + (watch.floor_bytes // 2 // COPIES if operation == _ENDS_STEPS else 0)

@@ -204,7 +204,7 @@ class Engine:
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
-        self._forecaster = DiskForecaster(self.store, config.retention)
+        self._forecaster = DiskForecaster(self.store, config.retention, self.machine.job_metrics.key_lifetimes)
         self._eviction = EvictionLoop(
             self.machine,
             self._submit_chore,

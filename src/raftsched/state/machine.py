@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections import ChainMap
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
@@ -68,6 +68,7 @@ from raftsched.store import keys, rows
 from raftsched.store.due import reading
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
 from raftsched.store.executions import families
+from raftsched.store.executions.dedup_rows import Named
 from raftsched.store.image import Image, open_image
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import WorkKind
@@ -136,6 +137,8 @@ class Machine:
         self.access_watchers: list[Callable[[], None]] = []
         # Called on the core thread with each entry's index and events, or with None when a snapshot replaces the state.
         self.change_watcher: Callable[[int, Sequence[Change] | None], None] | None = None
+        # Likewise, with the entry's `Effects.named_keys`.
+        self.key_watcher: Callable[[int, Sequence[Iterable[Named]] | None], None] | None = None
         self.dirty_ops = self.dirty_executions = 0
         self._commands = {level: commands_at(level) for level in levels.RELEASE_OF_LEVEL}
         self._load()
@@ -214,6 +217,8 @@ class Machine:
             if watcher := self.change_watcher:
                 watcher(index, context.feed.changes)
             context.feed.append(index, context.now_ms)
+        if effects.named_keys and (key_watcher := self.key_watcher):
+            key_watcher(index, effects.named_keys)
         writer = context.writer
         state = context.state
         state.applied_index, state.applied_term, state.now_ms = index, term, context.now_ms
@@ -365,8 +370,9 @@ class Machine:
             self._store.abort()
             self.dirty_ops = self.dirty_executions = 0
             self._load()
-        if watcher := self.change_watcher:
-            watcher(self.applied_index, None)
+        for watcher in (self.change_watcher, self.key_watcher):
+            if watcher:
+                watcher(self.applied_index, None)
 
     def close(self) -> None:
         """Closes the store; uncommitted entries are applied again from the log at the next start."""

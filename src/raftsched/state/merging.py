@@ -18,7 +18,7 @@ from raftsched.state.commands.create_many import MAX_REQUESTS
 from raftsched.state.commands.joined_leases import apply_joined
 from raftsched.state.commands.table import Apply
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, Renewed, Result
+from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, KeysWritten, Renewed, Result
 from raftsched.store.id_columns import unpack_ids
 from raftsched.store.keys import ID_BYTES
 
@@ -173,6 +173,9 @@ def divide(commands: Sequence[Command], result: Result) -> Sequence[Result]:
             KeysChanged([*first, *islice(changed, len(one.change_keys.claims))])
             for one, first in zip(commands, completed, strict=True)
         ]
+    if isinstance(result, KeysWritten):
+        sets = iter(result.sets)
+        return [KeysWritten([next(sets) for call in one.write_keys.calls for _ in call.writes]) for one in commands]
     return [result] * len(commands)
 
 

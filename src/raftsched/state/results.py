@@ -5,17 +5,19 @@ result to the waiting caller (dispatch/pending.py); the others discard it. For L
 costly to build, the other replicas make the same writes but return an empty result.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
+from raftsched.store.executions.dedup_rows import Named
 from raftsched.store.executions.families import Counts
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
 from raftsched.v1.child_pb2 import JournalEntry
+from raftsched.v1.dedup_pb2 import SetStatus
 from raftsched.v1.worker_pb2 import UpstreamState
 
 
@@ -285,6 +287,13 @@ class KeysChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class KeysWritten:
+    """The result of WriteKeys: for each write of each call, the status of its set afterwards."""
+
+    sets: Sequence[SetStatus]
+
+
+@dataclass(frozen=True, slots=True)
 class Acknowledged:
     """The result of a worker's report (Ack, Fail, Started, Release). `stale` lists executions whose lease had ended."""
 
@@ -372,6 +381,7 @@ Result = (
     | Renewed
     | KeyClaimed
     | KeysChanged
+    | KeysWritten
     | Reclaimed
     | Evicted
     | Acknowledged
@@ -415,5 +425,7 @@ class Effects:
     sessions_ended: list[int] = field(default_factory=list)
     sessions_absent: list[int] = field(default_factory=list)
     cancels_relayed: list[command_pb2.RelayCancel] = field(default_factory=list)
+    # The dedup keys that the entry's commands may have changed, in the lists that the commands had anyway.
+    named_keys: list[Iterable[Named]] = field(default_factory=list, compare=False)
     # Whether the node must hash its whole state as of this entry; see commands/verify.py.
     verify: bool = False

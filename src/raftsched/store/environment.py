@@ -151,6 +151,8 @@ class Tables:
     tombstones: lmdb._Database
     generated_ids: lmdb._Database
     handler_history: lmdb._Database
+    key_values: lmdb._Database
+    key_sets: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:
@@ -176,9 +178,8 @@ class Tables:
         """The tables in which a value may take more than a few pages. They are read through files/large_values.py."""
         of_jobs = self.payloads, self.workflows, self.calendars, self.bulk_actions, self.audit, self.feed
         of_executions = self.execution_blocks, self.execution_payloads, self.results, self.outputs, self.shared_attempts
-        return frozenset(
-            (*of_jobs, *of_executions, self.execution_values, self.families, self.dedup, self.ready_blocks)
-        )
+        of_keys = self.dedup, self.key_values, self.key_sets
+        return frozenset((*of_jobs, *of_executions, *of_keys, self.execution_values, self.families, self.ready_blocks))
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

@@ -14,7 +14,7 @@ def part_bytes(view: View) -> dict[Part, int]:
     tables = view.tables
     others = {
         Part.REQUEST_IDS: table_bytes(view, tables.idempotency, tables.generated_ids),
-        Part.DEDUP_KEYS: table_bytes(view, tables.dedup),
+        Part.DEDUP_KEYS: table_bytes(view, tables.dedup, tables.key_values, tables.key_sets),
         Part.AUDIT: table_bytes(view, tables.audit, tables.audit_creates, tables.audit_links),
     }
     bounded = table_bytes(view, tables.feed, tables.queue_history, tables.handler_history, tables.tombstones)

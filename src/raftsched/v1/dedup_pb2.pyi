@@ -3,11 +3,31 @@ from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import child_pb2 as _child_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class KeyAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    KEY_ACTION_UNSPECIFIED: _ClassVar[KeyAction]
+    KEY_ACTION_PUT: _ClassVar[KeyAction]
+    KEY_ACTION_DELETE: _ClassVar[KeyAction]
+    KEY_ACTION_JOIN: _ClassVar[KeyAction]
+    KEY_ACTION_LEAVE: _ClassVar[KeyAction]
+    KEY_ACTION_EXPECT: _ClassVar[KeyAction]
+    KEY_ACTION_GROW: _ClassVar[KeyAction]
+    KEY_ACTION_CLEAR: _ClassVar[KeyAction]
+KEY_ACTION_UNSPECIFIED: KeyAction
+KEY_ACTION_PUT: KeyAction
+KEY_ACTION_DELETE: KeyAction
+KEY_ACTION_JOIN: KeyAction
+KEY_ACTION_LEAVE: KeyAction
+KEY_ACTION_EXPECT: KeyAction
+KEY_ACTION_GROW: KeyAction
+KEY_ACTION_CLEAR: KeyAction
 
 class ClaimRequest(_message.Message):
     __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished", "step", "records_start", "read_only", "starts_attempt")
@@ -102,3 +122,133 @@ class KeyOutcome(_message.Message):
     claim: ClaimResponse
     error: _job_pb2.CreateError
     def __init__(self, completion: _Optional[_Union[CompleteResponse, _Mapping]] = ..., claim: _Optional[_Union[ClaimResponse, _Mapping]] = ..., error: _Optional[_Union[_job_pb2.CreateError, _Mapping]] = ...) -> None: ...
+
+class WriteKeysRequest(_message.Message):
+    __slots__ = ("namespace", "writes", "writer", "sequence")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    WRITES_FIELD_NUMBER: _ClassVar[int]
+    WRITER_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    writes: _containers.RepeatedCompositeFieldContainer[KeyWrite]
+    writer: int
+    sequence: int
+    def __init__(self, namespace: _Optional[str] = ..., writes: _Optional[_Iterable[_Union[KeyWrite, _Mapping]]] = ..., writer: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
+
+class KeyWrite(_message.Message):
+    __slots__ = ("action", "key", "value", "keep", "keep_forever", "is_final", "set_name", "position", "size")
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FOREVER_FIELD_NUMBER: _ClassVar[int]
+    IS_FINAL_FIELD_NUMBER: _ClassVar[int]
+    SET_NAME_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    action: KeyAction
+    key: str
+    value: bytes
+    keep: _duration_pb2.Duration
+    keep_forever: bool
+    is_final: bool
+    set_name: str
+    position: int
+    size: int
+    def __init__(self, action: _Optional[_Union[KeyAction, str]] = ..., key: _Optional[str] = ..., value: _Optional[bytes] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., keep_forever: bool = ..., is_final: bool = ..., set_name: _Optional[str] = ..., position: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
+
+class WriteKeysResponse(_message.Message):
+    __slots__ = ("sets", "index")
+    SETS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    sets: _containers.RepeatedCompositeFieldContainer[SetStatus]
+    index: int
+    def __init__(self, sets: _Optional[_Iterable[_Union[SetStatus, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class SetStatus(_message.Message):
+    __slots__ = ("generation", "member_count", "completed_by")
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_BY_FIELD_NUMBER: _ClassVar[int]
+    generation: int
+    member_count: int
+    completed_by: str
+    def __init__(self, generation: _Optional[int] = ..., member_count: _Optional[int] = ..., completed_by: _Optional[str] = ...) -> None: ...
+
+class GetKeysRequest(_message.Message):
+    __slots__ = ("namespace", "keys", "wait")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    keys: _containers.RepeatedCompositeFieldContainer[KeyVersion]
+    wait: _duration_pb2.Duration
+    def __init__(self, namespace: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[KeyVersion, _Mapping]]] = ..., wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class KeyVersion(_message.Message):
+    __slots__ = ("key", "version")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    version: int
+    def __init__(self, key: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
+
+class GetKeysResponse(_message.Message):
+    __slots__ = ("values", "has_more", "index")
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    values: _containers.RepeatedCompositeFieldContainer[KeyValue]
+    has_more: bool
+    index: int
+    def __init__(self, values: _Optional[_Iterable[_Union[KeyValue, _Mapping]]] = ..., has_more: bool = ..., index: _Optional[int] = ...) -> None: ...
+
+class KeyValue(_message.Message):
+    __slots__ = ("key", "value", "version", "is_final")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    IS_FINAL_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    value: bytes
+    version: int
+    is_final: bool
+    def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., is_final: bool = ...) -> None: ...
+
+class ListSetMembersRequest(_message.Message):
+    __slots__ = ("namespace", "set_name", "generation", "page_size", "page_token", "read")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    SET_NAME_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    set_name: str
+    generation: int
+    page_size: int
+    page_token: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, namespace: _Optional[str] = ..., set_name: _Optional[str] = ..., generation: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class ListSetMembersResponse(_message.Message):
+    __slots__ = ("members", "next_page_token", "status", "index")
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    members: _containers.RepeatedCompositeFieldContainer[SetMember]
+    next_page_token: str
+    status: SetStatus
+    index: int
+    def __init__(self, members: _Optional[_Iterable[_Union[SetMember, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., status: _Optional[_Union[SetStatus, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class SetMember(_message.Message):
+    __slots__ = ("key", "value", "position")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    value: bytes
+    position: int
+    def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ..., position: _Optional[int] = ...) -> None: ...

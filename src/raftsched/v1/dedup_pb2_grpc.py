@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class DedupServiceStub(object):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     def __init__(self, channel):
@@ -51,11 +51,26 @@ class DedupServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.FromString,
                 _registered_method=True)
+        self.WriteKeys = channel.unary_unary(
+                '/raftsched.v1.DedupService/WriteKeys',
+                request_serializer=raftsched_dot_v1_dot_dedup__pb2.WriteKeysRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_dedup__pb2.WriteKeysResponse.FromString,
+                _registered_method=True)
+        self.GetKeys = channel.unary_unary(
+                '/raftsched.v1.DedupService/GetKeys',
+                request_serializer=raftsched_dot_v1_dot_dedup__pb2.GetKeysRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_dedup__pb2.GetKeysResponse.FromString,
+                _registered_method=True)
+        self.ListSetMembers = channel.unary_unary(
+                '/raftsched.v1.DedupService/ListSetMembers',
+                request_serializer=raftsched_dot_v1_dot_dedup__pb2.ListSetMembersRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_dedup__pb2.ListSetMembersResponse.FromString,
+                _registered_method=True)
 
 
 class DedupServiceServicer(object):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     def Claim(self, request, context):
@@ -83,6 +98,29 @@ class DedupServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def WriteKeys(self, request, context):
+        """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+        `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetKeys(self, request, context):
+        """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+        fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListSetMembers(self, request, context):
+        """Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DedupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -101,6 +139,21 @@ def add_DedupServiceServicer_to_server(servicer, server):
                     request_deserializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.SerializeToString,
             ),
+            'WriteKeys': grpc.unary_unary_rpc_method_handler(
+                    servicer.WriteKeys,
+                    request_deserializer=raftsched_dot_v1_dot_dedup__pb2.WriteKeysRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_dedup__pb2.WriteKeysResponse.SerializeToString,
+            ),
+            'GetKeys': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetKeys,
+                    request_deserializer=raftsched_dot_v1_dot_dedup__pb2.GetKeysRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_dedup__pb2.GetKeysResponse.SerializeToString,
+            ),
+            'ListSetMembers': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListSetMembers,
+                    request_deserializer=raftsched_dot_v1_dot_dedup__pb2.ListSetMembersRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_dedup__pb2.ListSetMembersResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'raftsched.v1.DedupService', rpc_method_handlers)
@@ -111,7 +164,7 @@ def add_DedupServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class DedupService(object):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     @staticmethod
@@ -185,6 +238,87 @@ class DedupService(object):
             '/raftsched.v1.DedupService/BulkChangeKeys',
             raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.SerializeToString,
             raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WriteKeys(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.DedupService/WriteKeys',
+            raftsched_dot_v1_dot_dedup__pb2.WriteKeysRequest.SerializeToString,
+            raftsched_dot_v1_dot_dedup__pb2.WriteKeysResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetKeys(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.DedupService/GetKeys',
+            raftsched_dot_v1_dot_dedup__pb2.GetKeysRequest.SerializeToString,
+            raftsched_dot_v1_dot_dedup__pb2.GetKeysResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListSetMembers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.DedupService/ListSetMembers',
+            raftsched_dot_v1_dot_dedup__pb2.ListSetMembersRequest.SerializeToString,
+            raftsched_dot_v1_dot_dedup__pb2.ListSetMembersResponse.FromString,
             options,
             channel_credentials,
             insecure,

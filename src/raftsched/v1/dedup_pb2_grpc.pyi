@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class DedupServiceStub:
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     @_typing.overload
@@ -48,11 +48,21 @@ class DedupServiceStub:
     """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
     fails independently of the others. Safe to repeat.
     """
+    WriteKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.WriteKeysRequest, _dedup_pb2.WriteKeysResponse]
+    """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+    `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+    """
+    GetKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.GetKeysRequest, _dedup_pb2.GetKeysResponse]
+    """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+    fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+    """
+    ListSetMembers: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.ListSetMembersRequest, _dedup_pb2.ListSetMembersResponse]
+    """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
 
 @_typing.type_check_only
 class DedupServiceAsyncStub(DedupServiceStub):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -69,10 +79,20 @@ class DedupServiceAsyncStub(DedupServiceStub):
     """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
     fails independently of the others. Safe to repeat.
     """
+    WriteKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.WriteKeysRequest, _dedup_pb2.WriteKeysResponse]  # type: ignore[assignment]
+    """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+    `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+    """
+    GetKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.GetKeysRequest, _dedup_pb2.GetKeysResponse]  # type: ignore[assignment]
+    """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+    fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+    """
+    ListSetMembers: _aio.UnaryUnaryMultiCallable[_dedup_pb2.ListSetMembersRequest, _dedup_pb2.ListSetMembersResponse]  # type: ignore[assignment]
+    """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
 
 class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
-    Claim returns.
+    Claim returns. Keys can also hold an application's own values, and sets collect such values under one name.
     """
 
     @_abc_1.abstractmethod
@@ -105,5 +125,33 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
         fails independently of the others. Safe to repeat.
         """
+
+    @_abc_1.abstractmethod
+    def WriteKeys(
+        self,
+        request: _dedup_pb2.WriteKeysRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_dedup_pb2.WriteKeysResponse, _abc.Awaitable[_dedup_pb2.WriteKeysResponse]]:
+        """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
+        `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+        """
+
+    @_abc_1.abstractmethod
+    def GetKeys(
+        self,
+        request: _dedup_pb2.GetKeysRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_dedup_pb2.GetKeysResponse, _abc.Awaitable[_dedup_pb2.GetKeysResponse]]:
+        """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
+        fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+        """
+
+    @_abc_1.abstractmethod
+    def ListSetMembers(
+        self,
+        request: _dedup_pb2.ListSetMembersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_dedup_pb2.ListSetMembersResponse, _abc.Awaitable[_dedup_pb2.ListSetMembersResponse]]:
+        """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
 
 def add_DedupServiceServicer_to_server(servicer: DedupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

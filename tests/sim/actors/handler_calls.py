@@ -156,6 +156,36 @@ class HandlerCalls:
 
         self.call("complete", request, on_put)
 
+    def write_and_read(self, leased: LeasedExecution) -> None:
+        """Puts a key twice, and completes a set with it. A late copy of the first call must then change nothing."""
+        key, keep_ms = f"written/{leased.execution}/{leased.token}", KEEP_MS[-1]
+        until_ms, of_set = self._cluster_ms() + keep_ms, {"set_name": key, "keep": {"seconds": keep_ms // 1_000}}
+        put = {"action": "KEY_ACTION_PUT", "key": key, **of_set}
+        expect = {"action": "KEY_ACTION_EXPECT", "size": 1, **of_set}
+        # The executions of a lease share its token, but each is a writer of its own.
+        first = dedup_pb2.WriteKeysRequest(writer=leased.execution, writes=[expect, put | {"value": b"first"}])
+        last = dedup_pb2.WriteKeysRequest(writer=leased.execution, sequence=2, writes=[put | {"value": b"last"}])
+        left = [first, last, first]
+
+        def on_written(found: CallResult) -> None:
+            if found.response is None:
+                if found.error is not None and not isinstance(found.error, NodeTooOld):
+                    self._refused(found.error, DisksNearlyFull)
+            elif self._cluster_ms() < until_ms and found.response.sets[-1].completed_by != key:
+                raise Violation(f"the set {key} is {found.response}")
+            elif left:
+                self.call("write_keys", left.pop(0), on_written)
+            else:
+                self.call("get_keys", dedup_pb2.GetKeysRequest(keys=[{"key": key}]), on_read)
+
+        def on_read(found: CallResult) -> None:
+            if found.response is not None and self._cluster_ms() < until_ms:
+                self._ledger.count("written keys read")
+                if [one.value for one in found.response.values] != [b"last"]:
+                    raise Violation(f"the key {key} is {found.response}")
+
+        self.call("write_keys", left.pop(0), on_written)
+
     def _check_claim(
         self, known: Done | None, leased: LeasedExecution, key: str, response: dedup_pb2.ClaimResponse
     ) -> None:

@@ -533,6 +533,8 @@ class SimWorker:
             self._handler_calls.claim_start(leased)
         if self.makes_rare_calls and leased.execution % 32 == 5:
             self._handler_calls.put_and_read(leased)
+        if self.makes_rare_calls and leased.execution % 32 == 21:
+            self._handler_calls.write_and_read(leased)
         if leased.handler == ONCE:
             self._handler_calls.do_once(leased, partial(self._done_once, leased))
             return

@@ -51,8 +51,8 @@ def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
     new = DedupRow.unpack(value)
     before = context.writer.get(context.tables.dedup, key)
     old = DedupRow.unpack(before) if before is not None else None
-    if old is not None and old.token == new.token == 0:
-        # A put replaces an earlier put.
+    if new.token == 0 and (old is None or old.token == 0):
+        # A put or a delete, of a key that has no owner.
         return
     if old is not None and old.completed and old.expiry_ms <= context.now_ms:
         old = None

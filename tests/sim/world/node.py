@@ -220,7 +220,8 @@ class SimNode:
         self._guard = Guard(gate, self.core.wall_ms, {}, enforces=False)
         self._access = AccessService(gate, self._guard, sign_in_of(self._config.auth))
         self._bulk = BulkService(gate, self.core.wall_ms)
-        self._change_key = partial(change_key, DedupService(gate))
+        self._keys = DedupService(gate, self.core.wall_ms)
+        self._change_key = partial(change_key, self._keys)
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
@@ -494,6 +495,8 @@ class SimNode:
             **({method: getattr(self._bulk, method)} if method.endswith("BulkAction") else {}),
             **({method: getattr(self._access, method)} if method.endswith(("Grant", "AccessMode")) else {}),
             **dict.fromkeys(("claim", "complete"), self._change_key),
+            "write_keys": self._keys.WriteKeys,
+            "get_keys": self._keys.GetKeys,
             "put_calendar": self._calendars.PutCalendar,
             "delete_calendar": self._calendars.DeleteCalendar,
         }

@@ -20,6 +20,7 @@ from raftsched.client import (
     KeyBusy,
     KeyClaim,
     KeyNotOwned,
+    KeyWrite,
     LeaseOver,
     Node,
     RetryPolicy,
@@ -347,3 +348,15 @@ async def test_handlers_of_every_kind_read_a_key_that_the_threadless_client_has_
     async with Client([node], "marks") as client, serving(worker):
         for handler in worker.handler_names:
             assert await client.wait_result(await client.create(handler, queue="marks", payload=b"a")) == b"1"
+
+
+async def test_the_threadless_client_writes_and_awaits_the_largest_value(node: str) -> None:
+    value = bytes(range(256)) * (4 << 12)
+    with SyncClient([node], "values") as settings, ThreadlessClient.like(settings) as threadless:
+        assert await asyncio.to_thread(threadless.read_keys, ["k"], wait=0.05) == {}
+        waiting = asyncio.create_task(asyncio.to_thread(threadless.read_keys, ["k"], wait=600))
+        (status,) = await asyncio.to_thread(threadless.write_keys, [KeyWrite.put("k", value, join="s")])
+        assert (await waiting)["k"].value == value
+        for client in (threadless, settings):
+            members = client.set_members("s", generation=status.generation, linearizable=True)
+            assert await asyncio.to_thread(list, members) == [("k", value)]

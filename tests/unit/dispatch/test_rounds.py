@@ -24,6 +24,7 @@ from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support import key_writes
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 
@@ -114,6 +115,18 @@ def test_merged_commands_have_the_results_of_single_ones(tmp_path: Path, seed: i
             assert [*map(outcome, results[at])] == [outcome(singly.do(commands[at]))]
         assert [*map(merging.state_of, range(1, 201))] == [*map(singly.state_of, range(1, 201))]
         merging.check()
+
+
+def test_the_key_writes_of_many_callers_share_a_command_unless_one_is_invalid(setup: Setup) -> None:
+    def join(number: int, key: str = "") -> list[Result]:
+        return setup.add(Command(write_keys=key_writes.command(key_writes.write("PUT", key or str(number), "s"))))
+
+    results = [*map(join, range(100))]
+    assert setup.run() == ["write_keys"]
+    assert [result.sets[0].member_count for (result,) in results] == [*range(1, 101)]
+    bad, good = join(0, "1@2/step/a"), join(100)
+    setup.run()
+    assert (bad[0].error.field, good[0].sets[0].member_count) == ("writes[0].key", 101)
 
 
 def test_a_round_has_one_command_for_each_operation_and_responds_at_its_end(setup: Setup) -> None:

@@ -11,6 +11,8 @@ from raftsched.node.disk_gate import DiskGate
 from raftsched.node.disk_watch import MEASURE_EVERY_S, SILENT_AFTER_S, DiskWatch, Writes
 from raftsched.state.results import Done, Rejected, Result
 from raftsched.store.environment import Store
+from tests.unit.state.support import key_writes
+from tests.unit.state.support.key_writes import write
 
 MIB = 1 << 20
 RESERVE = 100 * MIB
@@ -178,6 +180,11 @@ def test_results_count_against_the_headroom_before_they_reach_the_disk(store: St
     assert not gate.admit(ack, results.append, members=1)
     assert [one.error.reason for one in results if isinstance(one, Rejected)] == ["OVERLOADED", "DISKS_NEARLY_FULL"]
     assert gate.admit(command_pb2.Command(delete_job=command_pb2.DeleteJob(job=1)), results.append, members=1)
+    for one, is_admitted in ((write("PUT", "k", value=bytes(2 * MIB)), False), (write("DELETE", "k"), True)):
+        assert (
+            bool(gate.admit(command_pb2.Command(write_keys=key_writes.command(one)), results.append, members=1))
+            == is_admitted
+        )
 
 
 @pytest.mark.parametrize(("steps", "is_admitted"), [(90, True), (110, False)])

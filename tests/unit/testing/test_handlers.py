@@ -10,7 +10,16 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import Context, ExecutionState, InvalidField, RetryPolicy, Snooze, Worker, current_context
+from raftsched.client import (
+    Context,
+    ExecutionState,
+    InvalidField,
+    KeyWrite,
+    RetryPolicy,
+    Snooze,
+    Worker,
+    current_context,
+)
 from raftsched.testing import HandlerFailed, LocalCluster, work_loop
 from tests.unit.testing.conftest import MONDAY
 
@@ -320,3 +329,14 @@ def test_a_task_that_starts_at_most_once_runs(app: Worker, cluster: LocalCluster
     sent = fax.send()
     cluster.run_until_idle()
     assert sent.result() == "sent"
+
+
+def test_keys_and_sets_expire_in_an_idle_cluster(app: Worker, cluster: LocalCluster) -> None:
+    app.handler("unused")(lambda _context: None)
+    cluster.add_worker(app)
+    client = cluster.client
+    for read in (lambda: client.get_key("k"), lambda: client.read_keys(["k"]), lambda: [*client.set_members("s")]):
+        client.write_keys([KeyWrite.put("k", b"v", keep=1, join="s")])
+        assert read()
+        cluster.advance(timedelta(seconds=1))
+        assert not read()

@@ -56,6 +56,7 @@ LONG_POLLS = (
     "/raftsched.v1.ExecutionService/WaitForResults",
     "/raftsched.v1.ExecutionService/GetOutput",
     "/raftsched.v1.BroadcastService/ReceiveBroadcasts",
+    "/raftsched.v1.DedupService/GetKeys",
 )
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
@@ -112,7 +113,12 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
-    "Dedup": {replace(_CHANGE_KEYS, hosts=True): "Claim BulkChangeKeys", _CHANGE_KEYS: "Complete"},
+    "Dedup": {
+        replace(_CHANGE_KEYS, hosts=True): "Claim BulkChangeKeys",
+        _CHANGE_KEYS: "Complete",
+        _ANYONE: "GetKeys ListSetMembers",
+        _EDIT: "WriteKeys",
+    },
     # Workers may obey broadcasts, so a role that cannot create jobs cannot publish either.
     "Broadcast": {_ANYONE: "ReceiveBroadcasts", _EDIT: "PublishBroadcasts"},
     "Child": {

@@ -64,6 +64,7 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.ApplyService/SyncSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ApplyService/ReportSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ChildService/SpawnChildren": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.DedupService/WriteKeys": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/BulkCreateJobs": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/CreateJob": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/PreviewSchedule": MAX_JOB_REQUEST_BYTES,

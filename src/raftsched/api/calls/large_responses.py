@@ -11,6 +11,8 @@ from raftsched.api.calls.large_requests import LARGE_BYTES
 READS_OF_VALUES = (
     "/raftsched.v1.BroadcastService/ReceiveBroadcasts",
     "/raftsched.v1.ChildService/ListChildren",
+    "/raftsched.v1.DedupService/GetKeys",
+    "/raftsched.v1.DedupService/ListSetMembers",
     "/raftsched.v1.ExecutionService/GetExecution",
     "/raftsched.v1.ExecutionService/GetResult",
     "/raftsched.v1.ExecutionService/WaitForResults",

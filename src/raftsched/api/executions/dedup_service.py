@@ -1,9 +1,11 @@
 """DedupService: lets a handler claim and complete a dedup key, so that its side effect happens once.
 
 Execution is at least once, so a handler may run twice. It claims a key before the side effect, and completes the key
-afterwards. A later claim of the same key then returns the stored result. Keys can also be put and read without a lease.
+afterwards. A later claim of the same key then returns the stored result. Keys can also be put and read without a lease,
+and can join sets.
 """
 
+import os
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from itertools import compress, groupby
@@ -12,26 +14,31 @@ from google.protobuf.message import Message
 
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.core_gate import CoreGate
+from raftsched.api.executions.key_reads import KeyReads
+from raftsched.api.executions.long_polls import MAX_IDS, deadline_s_of
 from raftsched.api.jobs.messages import timestamp
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import disk_refusal, levels, limits
+from raftsched.model import disk_refusal, key_writes, levels, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
-from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
+from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
+from raftsched.store.executions.dedup_rows import Name
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
 
 
 class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     """The gRPC servicer for dedup keys."""
 
-    def __init__(self, gate: CoreGate) -> None:
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
+        self._reads = KeyReads(gate, wall_ms)
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
         claim = _claim_command(request, await self._level_for((), [request], context))
@@ -74,6 +81,44 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             response.MergeFromString(one.SerializeToString() * len(list(alike)))
         return response
 
+    async def WriteKeys(self, request: dedup_pb2.WriteKeysRequest, context: RpcContext) -> dedup_pb2.WriteKeysResponse:
+        namespace = _checked_namespace(request.namespace)
+        key_writes.check(request)
+        for at, write in enumerate(request.writes):
+            validate.check_text(write.key, limits.DEDUP_KEY_MAX_LENGTH, f"writes[{at}].key")
+            validate.check_text(write.set_name, limits.DEDUP_KEY_MAX_LENGTH, f"writes[{at}].set_name")
+            if write.HasField("keep"):
+                validate.duration_ms(write.keep, f"writes[{at}].keep", low_ms=0, high_ms=limits.HORIZON_MS)
+        await require_level(levels.KEY_VALUES, self._gate, context, "writes")
+        command = command_pb2.Command()
+        (call := command.write_keys.calls.add()).CopyFrom(request)
+        # Even a call that its client never repeats needs a writer, because this node may propose it twice.
+        call.namespace, call.writer = namespace, request.writer or int.from_bytes(os.urandom(keys.ID_BYTES))
+        written = await self._gate.submit(command, context, ops=len(request.writes))
+        assert isinstance(written, KeysWritten)
+        return dedup_pb2.WriteKeysResponse(sets=written.sets, index=self._gate.response_index)
+
+    async def GetKeys(self, request: dedup_pb2.GetKeysRequest, context: RpcContext) -> dedup_pb2.GetKeysResponse:
+        namespace = _checked_namespace(request.namespace)
+        if not 1 <= len(request.keys) <= MAX_IDS:
+            raise InvalidField(
+                f"{len(request.keys):,} keys; 1–{MAX_IDS:,} are allowed", field="keys", limit=str(MAX_IDS)
+            )
+        for at, one in enumerate(request.keys):
+            _check_key(one.key, f"keys[{at}].key")
+        deadline_s = deadline_s_of(request.wait, "wait", context) if request.HasField("wait") else None
+        await require_level(levels.KEY_VALUES, self._gate, context, "keys")
+        seen = {Name(namespace, one.key): one.version for one in request.keys}
+        return await self._reads.changed(seen, deadline_s, context)
+
+    async def ListSetMembers(
+        self, request: dedup_pb2.ListSetMembersRequest, context: RpcContext
+    ) -> dedup_pb2.ListSetMembersResponse:
+        namespace = _checked_namespace(request.namespace)
+        _check_key(request.set_name, "set_name")
+        await require_level(levels.KEY_VALUES, self._gate, context, "set_name")
+        return await self._reads.members(namespace, request, context)
+
     async def _level_for(
         self,
         completions: Sequence[dedup_pb2.CompleteRequest],
@@ -101,11 +146,15 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
         """Submits a ChangeKeys command, and returns the results of its completions and then of its claims.
 
-        While full disks suspend work, no step or dedup block may begin, since its result might not be stored.
+        While full disks suspend work, no step or dedup block may begin, since its result might not be stored. Reads
+        that come with other requests share their commit, and otherwise need none.
         """
+        change = command.change_keys
+        only_reads = not change.completions and all(claim.read_only for claim in change.claims)
+        if only_reads and (found := await self._reads.read_claims(change.claims, context)):
+            return found
         if (refusal := self._gate.core.refusal_of_work()) is None or not disk_refusal.is_suspension(refusal):
             return await self._submit(command, context)
-        change = command.change_keys
         passes = [claim.read_only or claim.records_start or claim.starts_attempt for claim in change.claims]
         rest = command_pb2.ChangeKeys(completions=change.completions, claims=compress(change.claims, passes))
         passes = [True] * len(change.completions) + passes
@@ -227,7 +276,7 @@ def _checked_namespace(given: str) -> str:
     return namespace
 
 
-def _check_key(key: str) -> None:
+def _check_key(key: str, field: str = "key") -> None:
     if not key:
-        raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are allowed", field="key")
-    validate.check_text(key, limits.DEDUP_KEY_MAX_LENGTH, "key")
+        raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are allowed", field=field)
+    validate.check_text(key, limits.DEDUP_KEY_MAX_LENGTH, field)

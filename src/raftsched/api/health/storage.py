@@ -134,7 +134,7 @@ def _unmet_budget(budget: BudgetStatus, view: View) -> HealthProblem:
     size, what, remedy = max(
         (sizes[Part.JOBS], jobs, "Work off or delete such jobs, shorten `min_age`"),
         (sizes[Part.REQUEST_IDS], "request ids", "Shorten `request_ids`"),
-        (sizes[Part.DEDUP_KEYS], "dedup keys", "Give `ctx.dedup()` a shorter `keep=`"),
+        (sizes[Part.DEDUP_KEYS], "dedup keys", "Give `ctx.dedup()`, written keys and sets a shorter `keep=`"),
         (sizes[Part.AUDIT], "audit records", "Lower `audit_records`"),
         (table_bytes(view, view.tables.feed), "events of the change feed", "Set `event_age`"),
     )

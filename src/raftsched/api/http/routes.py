@@ -13,6 +13,7 @@ BACKUP = Route("GET", "/api/backup", "Cluster.Backup")
 WAIT = Route("POST", "/api/results:wait", "Execution.WaitForResults")
 OUTPUT = Route("GET", "/api/executions/{execution_id}/output", "Execution.GetOutput")
 RECEIVE = Route("POST", "/api/broadcasts:receive", "Broadcast.ReceiveBroadcasts")
+GET_KEYS = Route("POST", "/api/dedup-keys:get", "Dedup.GetKeys")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
 ROUTES = (
@@ -118,6 +119,9 @@ ROUTES = (
     Route("POST", "/api/dedup-keys:claim", "Dedup.Claim"),
     Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
     Route("POST", "/api/dedup-keys:bulk-change", "Dedup.BulkChangeKeys"),
+    Route("POST", "/api/dedup-keys:write", "Dedup.WriteKeys"),
+    GET_KEYS,
+    Route("GET", "/api/set-members", "Dedup.ListSetMembers"),
     Route("GET", "/api/whoami", "Access.WhoAmI"),
     Route("GET", "/api/grants", "Access.ListGrants"),
     Route("POST", "/api/grants", "Access.CreateGrant", creates=""),

@@ -25,7 +25,17 @@ from raftsched.api.http.path_ids import id_in_path
 from raftsched.api.http.problems import Problem
 from raftsched.api.http.requests import attributed_to, locate, request_message, wanted_etags
 from raftsched.api.http.route import Route
-from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, OUTPUT, RECEIVE, WAIT, find_route, refuse_other_verb
+from raftsched.api.http.routes import (
+    BACKUP,
+    EVENTS,
+    GET_JOB,
+    GET_KEYS,
+    OUTPUT,
+    RECEIVE,
+    WAIT,
+    find_route,
+    refuse_other_verb,
+)
 from raftsched.api.http.streams import EventStreams, send_backup
 from raftsched.model.errors import TooManyRequests
 from raftsched.v1 import job_pb2
@@ -102,7 +112,7 @@ class Transcoder:
 
     @contextmanager
     def _limiting_waits(self, route: Route) -> Iterator[None]:
-        is_wait = route is WAIT or route is OUTPUT or route is RECEIVE
+        is_wait = route is WAIT or route is OUTPUT or route is RECEIVE or route is GET_KEYS
         if is_wait and self._waits >= MAX_WAITS:
             raise TooManyRequests(f"This node already serves {MAX_WAITS} waits over HTTP; put many ids into one.")
         self._waits += is_wait

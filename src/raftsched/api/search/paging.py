@@ -47,6 +47,7 @@ class Listing(IntEnum):
     CLOCK_CHANGES = 26
     HANDLER_STATS = 27
     BACKFILLS = 30
+    SET_MEMBERS = 31
     WORKFLOWS = 90
     WORKFLOW_RUNS = 91
     WORKFLOW_RUN = 92

@@ -112,8 +112,8 @@ class KeyCalls(ClientPart):
     async def get_key(self, key: str, *, namespace: str = "") -> bytes | None:
         """Returns the value of a deduplication key; None unless the key is completed and has not expired.
 
-        The read is linearizable, and shares a Raft commit with concurrent claims. It needs the role worker or editor,
-        and cluster level 5. Raises InvalidField for the key of a step.
+        The read is linearizable, and takes no Raft commit of its own. It needs the role worker or editor, and cluster
+        level 5. Raises InvalidField for the key of a step, and for a value above 64 KiB, which `read_keys` returns.
         """
         request = build(dedup_pb2.ClaimRequest, namespace=namespace or self.namespace, key=key, read_only=True)
         response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)

@@ -13,7 +13,8 @@ A claim with `starts_attempt` is the start record of a job with `at_most_once`. 
 the execution's state RUNNING (rules/executions/at_most_once.py).
 
 A completion with `put` and a claim with `read_only` need no lease. A put replaces the key's result and expiry, but
-keeps its owner, so that the owner's completion still succeeds, and changes nothing.
+keeps its owner, so that the owner's completion still succeeds, and changes nothing. write_keys.py has the puts of
+level 6.
 
 From level 5 on, the keys of steps go to the execution's journal instead (rules/children/steps.py).
 """
@@ -66,6 +67,7 @@ class _Changes:
         self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
         self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
+        context.effects.named_keys += completions, claims
         self.started: dict[int, int] = {}
 
     def claim(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
@@ -91,7 +93,7 @@ class _Changes:
             and _is_in_force(context, found)
             and (found.completed or _belongs_to_other_lease(context, found, command))
         ):
-            return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
+            return _not_granted(found)
         expiry_ms, occurrence = context.now_ms + keep_ms, b""
         if command.keep_while_unfinished and context.level >= levels.DEDUP_WHILE_UNFINISHED:
             (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
@@ -123,7 +125,7 @@ class _Changes:
         _refuse_step_key(command.key)
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found and found.completed and _is_in_force(self._context, found):
-            return KeyClaimed(False, True, found.result, found.token, found.expiry_ms)
+            return _not_granted(found)
         return _NOT_COMPLETED
 
     def _put(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
@@ -133,13 +135,18 @@ class _Changes:
         request_ids.check(once)
         if request_ids.was_applied(context.writer, once):
             return _DONE
-        execution = token = 0
-        if (found := self.changed.get(row_key) or self.stored.get(row_key)) and _is_in_force(context, found):
-            if found.is_start:
-                raise InvalidField("records the start of an execution; use another key", field="key")
-            execution, token = found.execution, found.token
+        found = self.changed.get(row_key) or self.stored.get(row_key)
+        replaced = replaced_by_put(context, command.key, found)
         request_ids.remember(context, once)
-        self.changed[row_key] = DedupRow(context.now_ms + keep_ms, keep_ms, execution, token, True, command.result)
+        if replaced and replaced.is_final:
+            return _DONE
+        execution, token = (replaced.execution, replaced.token) if replaced else (0, 0)
+        row = DedupRow(context.now_ms + keep_ms, keep_ms, execution, token, True, command.result)
+        if context.level >= levels.KEY_VALUES:
+            # The token would differ between ChangeKeys and single commands. The shift avoids the times of expiry.
+            version = dedup_rows.next_version(found, context.now_ms << 16)
+            row = row._replace(version=version, writers=found.writers if found else b"")
+        self.changed[row_key] = row
         return _DONE
 
     def write_singly(self) -> None:
@@ -163,8 +170,29 @@ def _check_key_and_keep(key: str, keep_ms: int, keep_field: str) -> None:
         raise InvalidField(f"must be {limits.DEDUP_KEEP_MIN_MS:,}–{limits.DEDUP_KEEP_MAX_MS:,} ms", field=keep_field)
 
 
+def replaced_by_put(context: ApplyContext, key: str, found: DedupRow | None) -> DedupRow | None:
+    """Returns the key's row if it is still in force. Raises InvalidField for a key that no put may replace."""
+    _refuse_step_key(key)
+    if found is None or not _is_in_force(context, found):
+        return None
+    if found.is_start:
+        raise InvalidField("records the start of an execution; use another key", field="key")
+    return found
+
+
+def _not_granted(found: DedupRow) -> KeyClaimed:
+    if found.is_apart:
+        # A response to many claims could not hold such values.
+        raise InvalidField("has a value above 64 KiB, which only GetKeys (read_keys) returns", field="key")
+    return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
+
+
+def is_step_key(key: str) -> bool:
+    return _STEP_KEY.match(key) is not None
+
+
 def _refuse_step_key(key: str) -> None:
-    if _STEP_KEY.match(key):
+    if is_step_key(key):
         raise InvalidField("names a step, which is stored in its execution's journal; use another key", field="key")
 
 
@@ -197,6 +225,9 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
         except (InvalidField, LeaseOver, JobStateForbids) as error:
             results.append(Rejected(error))
     dedup_rows.write_many(context.writer, changes.stored, changes.changed)
+    if (added := len(changes.changed) - len(changes.stored)) > 0:
+        sample = next(iter(changes.changed.values()))
+        context.job_metrics.key_lifetimes.add(added, len(sample.result), sample.keep_ms)
     changes.write_starts()
     return KeysChanged(results)
 
@@ -225,7 +256,8 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
     """Removes up to `limit` expired keys, and returns their number. Extends those that are still in force."""
     table, gone = context.tables.dedup, []
     expired = timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit)
-    heads = [dedup_rows.read_without_result(context.writer, expiry[keys.ID_BYTES :]) for expiry in expired]
+    places = [expiry[keys.ID_BYTES :] for expiry in expired]
+    heads = [*map(dedup_rows.read_without_results(context.writer, places).get, places)]
     # There may be a start record for every execution, so their executions are read together.
     unended = _unended(context, {head.execution for head in heads if head and head.is_start})
     for expiry, head in zip(expired, heads, strict=True):
@@ -235,6 +267,8 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
             dedup_rows.write(context.writer, key, claim, _extended(claim, context.now_ms))
         else:
             gone.append(expiry)
+            if head and head.is_apart:
+                context.writer.delete(context.tables.key_values, expiry[keys.ID_BYTES :])
     timed_keys.remove(context, table, gone)
     return len(gone)
 
@@ -288,8 +322,8 @@ def _unended(context: ApplyContext, executions: Collection[int]) -> set[int]:
 
 
 def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:
-    """Whether the execution is LEASED or RUNNING under this fencing token."""
-    return _tokens(context, [execution]).get(execution) == token
+    """Whether the execution is LEASED or RUNNING under this fencing token. A tombstone has no execution."""
+    return execution != 0 and _tokens(context, [execution]).get(execution) == token
 
 
 def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:

@@ -6,7 +6,7 @@ may override. Reclaim reads only what is due, from three sources. Each has its o
 * The checks of the expiry index (rules/expiry.py).
 * A cursor over execution ids, which ascend with time. It examines each execution once, at the default age. Most
   executions therefore never need a row in the index.
-* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records, grants, events, token buckets.
+* The data that is ordered by time anyway: dedup keys, sets, idempotency keys, audit records, grants, events, buckets.
 """
 
 from collections.abc import Callable, Iterator
@@ -17,7 +17,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import dedup, grants
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules import audit, expiry
+from raftsched.state.rules import audit, expiry, key_sets
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import generated_ids, idempotency_keys
 from raftsched.state.rules.retention import expired_executions, old_events, reindexing
@@ -44,6 +44,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     defaults, limit = defaults_of(command), max(1, min(command.limit, MAX_ROWS))
     _adopt_max_executions(context, defaults.executions)
     removed = forget_keys(context, command, limit)
+    removed += key_sets.remove_expired(context, limit)
     removed += generated_ids.remove_released(context, limit)
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
     removed += old_events.forget_old(context, command.event_age_ms, limit)
@@ -70,7 +71,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
         return True
     if old_events.has_old(context, settings.event_age_ms, now_ms) or tombstones.has_old(context.writer, now_ms):
         return True
-    if generated_ids.due_releases(context, now_ms, 1):
+    if generated_ids.due_releases(context, now_ms, 1) or key_sets.has_expired(context, now_ms):
         return True
     if any(buckets.has_full(now_ms) for buckets in context.limits.buckets) or context.limits.circuits.expired(now_ms):
         return True

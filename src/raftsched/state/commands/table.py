@@ -55,6 +55,7 @@ from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify
+from raftsched.state.commands.write_keys import apply_write_keys
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
@@ -115,6 +116,7 @@ APPLY: dict[str, Apply] = {
     "trigger_workflow": workflows.apply_trigger_workflow,
     "ensure": ensure.apply_ensure,
     "change_keys": dedup.apply_change_keys,
+    "write_keys": apply_write_keys,
     "name_handlers": apply_name_handlers,
     "pause_queue": apply_pause_queue,
     "resume_queue": apply_resume_queue,

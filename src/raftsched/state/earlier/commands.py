@@ -42,6 +42,7 @@ class Commands(NamedTuple):
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
     levels.LEVEL_5: {
         "set_slots": None,
+        "write_keys": None,
     },
     levels.LEVEL_4: {
         "lease_many": None,

@@ -8,6 +8,7 @@ as metrics. It periodically proposes the timings as a command, which adds them t
 from collections import defaultdict
 from collections.abc import Sequence
 
+from raftsched.model.growth import KeyLifetimes
 from raftsched.model.meters import Meter
 from raftsched.state.memory.handler_timings import HandlerTimings
 from raftsched.store.queues.history_rows import BUCKET_MS, Figures
@@ -70,3 +71,5 @@ class JobMetrics:
         self.stale_results = Meter(most=8, names=1)
         # The measurements that go into the history of queues and handlers.
         self.timings = Timings()
+        # For the disk forecast.
+        self.key_lifetimes = KeyLifetimes()

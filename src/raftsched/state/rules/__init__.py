@@ -21,6 +21,7 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `metrics`: counters and queue history.
 * `expiry`: the index of what retention must examine, and when.
 * `traces`: trace context.
+* `key_sets`: sets of values, with their completion and expiry.
 * `timed_keys`: expiry of idempotency and dedup keys.
 * `row_budget`: the bound on one command's work.
 

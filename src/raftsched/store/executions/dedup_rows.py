@@ -9,24 +9,34 @@ effect.
 A *place* is the 32-byte form of a dedup key. At level 1 it is a hash of the namespace and the key. From level 2 on it
 begins with the key's first 12 bytes, so that similar keys share LMDB pages. Keys from level 1 stay at their old places
 until they expire.
+
+From level 6 on, a put may store a value above 64 KiB. It lies *apart*, in the table `key_values`:
+
+    place -> value
 """
 
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple, Protocol
 
 from raftsched.model import levels
+from raftsched.model.errors import ImpossibleState
 from raftsched.store import keys
+from raftsched.store.environment import Reads
+from raftsched.store.executions import recent_writers
 from raftsched.store.files import large_values
 from raftsched.store.writer import Writer
 
 # A key in `meta`. It is present if the table had rows at the upgrade to level 2, so old places must be checked too.
 META_HAS_OLD_PLACES = b"dedup_of_level_1"
 
-# expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, then the result
+# expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, with
+# _HAS_VERSION the version u64 and the length u16 of the writers that follow it, then the result
 _ROW = struct.Struct(">QQQQB")
-_COMPLETED, _HAS_OCCURRENCE, _IS_START = 1, 2, 4
+_VERSION = struct.Struct(">QH")
+_COMPLETED, _HAS_OCCURRENCE, _IS_START, _HAS_VERSION, _IS_FINAL, _IS_APART = 1, 2, 4, 8, 16, 32
+_MAX_HEAD_BYTES = _ROW.size + 2 * keys.ID_BYTES + _VERSION.size + recent_writers.MAX_BYTES
 _DIGEST_BYTES = 20
 _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 
@@ -34,6 +44,14 @@ _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 class Named(Protocol):
     """Any command that refers to a dedup key."""
 
+    @property
+    def namespace(self) -> str: ...
+
+    @property
+    def key(self) -> str: ...
+
+
+class Name(NamedTuple):
     namespace: str
     key: str
 
@@ -46,6 +64,9 @@ class DedupRow(NamedTuple):
     scheduled_for_ms u64), by which its replays are found after retention has removed the execution itself.
     `is_start` is set for `records_start`. Such a key is always completed, and its `keep_ms` grows with each extension.
     A key that was put without ever being claimed has the `execution` and `token` 0.
+
+    From level 6 on, a put or a delete gives the row a `version`. Only such a row has the fields after it: its recent
+    `writers` (recent_writers.py), whether it ignores puts, and whether its value lies apart instead of in `result`.
     """
 
     expiry_ms: int
@@ -56,19 +77,36 @@ class DedupRow(NamedTuple):
     result: bytes = b""
     occurrence: bytes = b""
     is_start: bool = False
+    version: int = 0
+    writers: bytes = b""
+    is_final: bool = False
+    is_apart: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
         *numbers, flags = _ROW.unpack_from(value)
         end = _ROW.size + (2 * keys.ID_BYTES if flags & _HAS_OCCURRENCE else 0)
-        return cls._make(
-            (*numbers, bool(flags & _COMPLETED), value[end:], value[_ROW.size : end], bool(flags & _IS_START))
-        )
+        version, writers, start = 0, b"", end
+        if flags & _HAS_VERSION:
+            version, writers_bytes = _VERSION.unpack_from(value, end)
+            start = end + _VERSION.size + writers_bytes
+            writers = value[end + _VERSION.size : start]
+        claim = bool(flags & _COMPLETED), value[start:], value[_ROW.size : end], bool(flags & _IS_START)
+        return cls._make((*numbers, *claim, version, writers, bool(flags & _IS_FINAL), bool(flags & _IS_APART)))
 
     def pack(self) -> bytes:
         flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0) | (_IS_START if self.is_start else 0)
+        of_put = b""
+        if self.version:
+            flags |= _HAS_VERSION | (_IS_FINAL if self.is_final else 0) | (_IS_APART if self.is_apart else 0)
+            of_put = _VERSION.pack(self.version, len(self.writers)) + self.writers
         head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, flags)
-        return head + self.occurrence + self.result
+        return head + self.occurrence + of_put + self.result
+
+
+def next_version(before: DedupRow | None, new: int) -> int:
+    """Returns the version that a put or a delete gives. `new` is a number that no removed row has had."""
+    return max(new, before.version + 1) if before else new
 
 
 def expiry_key(expiry_ms: int, place: bytes) -> bytes:
@@ -81,7 +119,7 @@ def begin_level(writer: Writer) -> None:
         writer.put(writer.tables.meta, META_HAS_OLD_PLACES, b"")
 
 
-def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]:
+def places_of(reader: Reads, level: int, named: Sequence[Named]) -> list[bytes]:
     """Returns the place at which each key is stored, or would be stored."""
     names = [(one.namespace.encode(), one.key.encode()) for one in named]
     if level < levels.ORDERED_DEDUP_KEYS:
@@ -91,39 +129,53 @@ def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]
         _PLACE.pack(key, blake2b(namespace + b"\xff" + key, digest_size=_DIGEST_BYTES).digest())
         for namespace, key in names
     ]
-    if writer.get(writer.tables.meta, META_HAS_OLD_PLACES) is None:
+    if reader.get(reader.tables.meta, META_HAS_OLD_PLACES) is None:
         return places
-    is_stored = writer.cursor(writer.tables.dedup).set_key
+    is_stored = reader.cursor(reader.tables.dedup).set_key
     return [old if is_stored(old) else new for old, new in zip(map(keys.digest_key, names), places, strict=True)]
 
 
-def read(writer: Writer, places: Sequence[bytes]) -> dict[bytes, DedupRow]:
+def read(reader: Reads, places: Sequence[bytes]) -> dict[bytes, DedupRow]:
     """Returns the claims that exist at these places."""
-    found = zip(places, writer.get_each(writer.tables.dedup, places), strict=True)
+    found = zip(places, reader.get_each(reader.tables.dedup, places), strict=True)
     return {place: DedupRow.unpack(value) for place, value in found if value}
 
 
-def read_without_result(writer: Writer, place: bytes) -> DedupRow | None:
-    cursor = large_values.of(writer.cursor(writer.tables.dedup))
-    if not cursor.set_key(place):
-        return None
-    return DedupRow.unpack(cursor.part(0, _ROW.size + 2 * keys.ID_BYTES))._replace(result=b"")
+def read_without_results(reader: Reads, places: Iterable[bytes]) -> dict[bytes, DedupRow]:
+    """Like `read`, but reads only the start of each row."""
+    cursor = large_values.of(reader.cursor(reader.tables.dedup))
+    heads = [(place, cursor.get_part(place, 0, _MAX_HEAD_BYTES)) for place in places]
+    return {place: DedupRow.unpack(head)._replace(result=b"") for place, head in heads if head}
+
+
+def read_result(reader: Reads, place: bytes, row: DedupRow) -> bytes:
+    """Returns the value of a row that was read without it, wherever it lies."""
+    if not row.is_apart:
+        return read(reader, [place])[place].result
+    if (value := reader.get(reader.tables.key_values, place)) is None:
+        raise ImpossibleState("the value of a dedup key is missing")
+    return value
 
 
 def write(writer: Writer, place: bytes, before: DedupRow | None, claim: DedupRow) -> None:
     table = writer.tables.dedup
     if before is not None:
         writer.delete(table, expiry_key(before.expiry_ms, place))
+        if before.is_apart and not claim.is_apart:
+            writer.delete(writer.tables.key_values, place)
     writer.put(table, place, claim.pack())
     writer.put(table, expiry_key(claim.expiry_ms, place), b"")
 
 
 def write_many(writer: Writer, before: Mapping[bytes, DedupRow], claims: Mapping[bytes, DedupRow]) -> None:
-    """Writes the same rows as `write` would for each claim.
+    """Writes the same rows as `write` would for each claim. None of the claims has a value that lies apart.
 
     The state's digest differs, so the two cannot be swapped.
     """
     table = writer.tables.dedup
     writer.delete_many(table, [expiry_key(before[place].expiry_ms, place) for place in claims if place in before])
+    for place, replaced in before.items():
+        if replaced.is_apart and place in claims:
+            writer.delete(writer.tables.key_values, place)
     writer.put_many(table, list(claims), [claim.pack() for claim in claims.values()])
     writer.put_same(table, [expiry_key(claim.expiry_ms, place) for place, claim in claims.items()], b"")

@@ -43,6 +43,7 @@ LEAST_ROLES = (
 )
 OF_WORKERS = (
     r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules|ReceiveBroadcasts"
+    r"|GetKeys|ListSetMembers"
 )
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
@@ -101,6 +102,9 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "from_oldest": True,
         "messages": [{"topic": "t"}],
         "topics": ["t"],
+        "writes": [{"action": "KEY_ACTION_DELETE", "key": "k"}],
+        "set_name": "s",
+        "keys": [{"key": "k"}],
     }
     request.MergeFrom(type(request)(**{key: value for key, value in values.items() if key in fields}))
     return request

@@ -39,7 +39,7 @@ START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
 READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup")
 # Calls by workers and handlers, and a check that changes no data.
-UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
+UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "WriteKeys", "StartVerification"}
 UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren", "ReportSchedules"}
 # Broadcasts are never stored.
 UNAUDITED |= {"PublishBroadcasts", "ReceiveBroadcasts"}

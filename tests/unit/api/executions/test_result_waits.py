@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 import pytest
 
-from raftsched.api.executions import result_waits
+from raftsched.api.executions import long_polls, result_waits
 from raftsched.api.http import transcoder
 from raftsched.client import AccessMode, Client, JobSpec, Node, Role
 from raftsched.client.errors import from_rpc
@@ -131,7 +131,7 @@ async def test_a_node_that_cannot_serve_ends_its_waits(api: Api, sdk: Client, wa
 
 @pytest.mark.parametrize("limit", ["MAX_WAITS", "MAX_AWAITED_IDS"])
 async def test_a_cancelled_wait_frees_its_place(api: Api, sdk: Client, waits: Waits, monkeypatch, limit: str) -> None:
-    monkeypatch.setattr(result_waits, limit, 1)
+    monkeypatch.setattr(long_polls, limit, 1)
     await sdk.create("h")
     for _ in range(2):
         call = await waits.begin(api, job_ids=[1])

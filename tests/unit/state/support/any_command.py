@@ -22,6 +22,7 @@ from raftsched.store.jobs import task_versions
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from raftsched.v1.worker_pb2 import Note, OutputKind
+from tests.unit.state.support import key_writes
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.any_order import QUEUES, AnyOrder
 from tests.unit.state.support.applications import drawn_application
@@ -381,6 +382,12 @@ class AnyCommand(AnyOrder):
         put = command_pb2.CompleteKey(namespace="default", key=key, result=b"p", put={"keep_ms": 5_000, "once": once})
         read = command_pb2.ClaimKey(namespace="default", key=key, read_only=True)
         self.node.batch(*([command_pb2.ChangeKeys(completions=[put], claims=[read])] if is_batch else [put, read]))
+
+    @precondition(lambda self: self.node.machine.level >= levels.KEY_VALUES)
+    @rule(seed=st.integers(0, 1_000))
+    def write_keys(self, seed: int) -> None:
+        rng = random.Random(seed)
+        self.node.do(key_writes.command(*[key_writes.drawn(rng) for _ in range(4)]))
 
     # --- background loops ---
 

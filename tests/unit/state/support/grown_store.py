@@ -19,10 +19,11 @@ from raftsched.store import id_columns, keys
 from raftsched.store.executions import families
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2, job_pb2, limit_pb2
-from tests.unit.state.support import backfills, calendars
+from tests.unit.state.support import backfills, calendars, key_writes
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.graphs import graph_command
 from tests.unit.state.support.job_keys import send_command
+from tests.unit.state.support.key_writes import write
 from tests.unit.state.support.machines import (
     ALL_SHARDS,
     MINUTE_MS,
@@ -99,10 +100,12 @@ def _add_resources(node: Node, size: int, job: int) -> None:
             command_pb2.PauseQueue(queue=name),
             command_pb2.OpenSession(worker=name, queues=[name], ttl_ms=HOUR_MS),
             command_pb2.ClaimKey(namespace="default", key=name, execution=execution, token=block.token, keep_ms=DAY_MS),
+            key_writes.command(write("PUT", f"{name}/put", "all"), write("JOIN", name, name)),
             _timings(node, name, batch=2 + number),
             _grant(name),
             _grant(f"{name}-2"),
         )
+    _do(node, key_writes.command(write("PUT", "large", value=key_writes.LARGE)))
     for change in (command_pb2.PauseJob, command_pb2.CancelJob):
         _do(node, *[change(job=one) for one in node.create(size, due_ms=START_MS + DAY_MS)])
     _do(node, *_deployment(node, [f"declared{number}" for number in range(size)]))
@@ -219,6 +222,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "put_grant": _grant("new"),
         "revoke_grant": {"namespace": ""},
         "open_session": {"namespace": ""},
+        "write_keys": key_writes.command(write("PUT", "large", "all"), write("CLEAR", "", "all")),
         "set_slots": {"sessions": [{"session": session, "slots": 3}]},
         "report_schedules": {"session_namespace": "", "report": {"schedules": [{"name": _NAME}]}},
         "ack": {"started_ms": times, "ended_ms": times},

@@ -12,11 +12,12 @@ from itertools import islice
 from raftsched.model import levels
 from raftsched.state.commands.rewind import jobs, timers
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import key_sets
 from raftsched.state.rules.retention import reindexing
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.cursors import keys_with_prefix
-from raftsched.store.executions import families
+from raftsched.store.executions import families, set_rows
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import rewind_rows
 
@@ -53,6 +54,7 @@ _PHASES = (
     _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.FULL_HISTORY_SEARCH),
     _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN, reads_values=False),
     _Phase("deadlines", timers.repair_background_work, bytes((keys.BORROWING,)), levels.BORROWED_PLACES),
+    _Phase("key_sets", key_sets.repair_expiry, set_rows.EXPIRY, levels.KEY_VALUES, reads_values=False),
 )
 
 

@@ -132,7 +132,7 @@ def repair_backfill(context: ApplyContext, deadline: bytes, _value: bytes) -> No
 
 
 def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Makes a completed dedup key expire at most its retention period, `keep_ms`, from now.
+    """Makes a completed or deleted dedup key expire at most its retention period, `keep_ms`, from now.
 
     The same table indexes the keys by expiry time, in rows without a value, which are skipped.
     """
@@ -140,7 +140,7 @@ def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
         return
     claim = DedupRow.unpack(value)
     expiry_ms = context.now_ms + claim.keep_ms
-    if claim.completed and claim.expiry_ms > expiry_ms:
+    if (claim.completed or claim.version) and claim.expiry_ms > expiry_ms:
         dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=expiry_ms))
 
 
