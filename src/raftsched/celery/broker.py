@@ -86,7 +86,9 @@ class Broker:
         except Unauthenticated as error:
             error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
             raise
-        self._downgrades_until_s = 0.0 if level >= levels.FIFO_JOBS else time.monotonic() + _LEVEL_RECHECK_S
+        # A node with an empty disk reports the first level until it has read the log.
+        is_earlier = level < levels.FIFO_JOBS and level != levels.FIRST
+        self._downgrades_until_s = time.monotonic() + _LEVEL_RECHECK_S if is_earlier else 0.0
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
