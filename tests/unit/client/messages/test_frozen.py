@@ -87,7 +87,7 @@ def test_importing_the_sdk_compiles_the_methods_of_few_classes() -> None:
     program = """if True:
         import dataclasses, inspect
         from raftsched import client
-        kinds = [kind for kind in vars(client).values() if dataclasses.is_dataclass(kind)]
+        kinds = [kind for name in client.__all__ if dataclasses.is_dataclass(kind := getattr(client, name))]
         print(len(kinds), sum(inspect.isfunction(vars(kind)["__init__"]) for kind in kinds))
     """
     kinds, compiled = map(int, subprocess.check_output([sys.executable, "-c", program]).split())
