@@ -11,12 +11,16 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, KeyNotOwned, StoreCorrupt
 from raftsched.model.key_writes import TOMBSTONE_MS
 from raftsched.model.limits import DAY_MS, YEAR_MS
+from raftsched.node.identity import Identity
+from raftsched.node.restore import restore
 from raftsched.state.queries import key_values
 from raftsched.state.results import Done, KeyClaimed, KeysWritten
 from raftsched.state.rules.row_budget import MAX_ROWS
 from raftsched.store.content import content_hash
+from raftsched.store.environment import Store
 from raftsched.store.executions import set_rows
 from raftsched.store.executions.dedup_rows import Name
+from raftsched.store.image import backup_of
 from raftsched.v1.dedup_pb2 import KeyAction, KeyValue, KeyWrite
 from tests.bit_flips import flipped_bit
 from tests.unit.state.support import remains
@@ -218,3 +222,17 @@ def test_a_verification_finds_a_flipped_bit(node: Node, table: str) -> None:
     flipped = flipped_bit(node.store, table, random.Random(0), in_key=False)
     with flipped, pytest.raises(StoreCorrupt), node.store.read() as view:
         content_hash(view)
+
+
+def test_a_restored_backup_has_the_values_and_sets(node: Node, tmp_path: Path) -> None:
+    node.do(command(write("PUT", "k", "s", value=LARGE)))
+    node.machine.commit()
+    with node.store.read() as view:
+        _, chunks = backup_of(view, cluster_id="old", node=1, version="0")
+        (tmp_path / "backup").write_bytes(b"".join(chunks))
+    (tmp_path / "new").mkdir()
+    restore(tmp_path / "backup", tmp_path / "new", Identity("new", 1))
+    with closing(Store(tmp_path / "new" / "state")) as store, store.read() as view:
+        (found,) = key_values.changed_keys(view, {Name("default", "k"): 0}).response.values
+        assert found == values(node, "k")["k"]
+        assert [*view.cursor(view.tables.key_sets)] == node.table("key_sets")
