@@ -3030,7 +3030,8 @@ type CancelExecutionRequest struct {
 	// Works like PauseJobRequest.request_id, scoped to the execution.
 	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Stops waiting for the run of an absent worker that is known to be dead: the execution is cancelled at once, and
-	// frees its overlap policy, keys and limits. Refused for any other execution. Needs cluster level 6. Since 0.6.0.
+	// frees its overlap policy, keys and limits. If the job lacks `at_most_once`, all such runs of that worker lose their
+	// leases instead, and are leased again. Refused for any other execution. Needs cluster level 6. Since 0.6.0.
 	Abandon       bool `protobuf:"varint,3,opt,name=abandon,proto3" json:"abandon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -220,6 +220,7 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Fragment
 	//	*WorkerMessage_FragmentReceipt
 	//	*WorkerMessage_OutputChunk
+	//	*WorkerMessage_ClaimStarts
 	Message       isWorkerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -388,6 +389,15 @@ func (x *WorkerMessage) GetOutputChunk() *OutputChunk {
 	return nil
 }
 
+func (x *WorkerMessage) GetClaimStarts() *ClaimStarts {
+	if x != nil {
+		if x, ok := x.Message.(*WorkerMessage_ClaimStarts); ok {
+			return x.ClaimStarts
+		}
+	}
+	return nil
+}
+
 type isWorkerMessage_Message interface {
 	isWorkerMessage_Message()
 }
@@ -455,6 +465,11 @@ type WorkerMessage_OutputChunk struct {
 	OutputChunk *OutputChunk `protobuf:"bytes,14,opt,name=output_chunk,json=outputChunk,proto3,oneof"`
 }
 
+type WorkerMessage_ClaimStarts struct {
+	// Only for leases with `allows_start_claims`. Since 0.6.0.
+	ClaimStarts *ClaimStarts `protobuf:"bytes,15,opt,name=claim_starts,json=claimStarts,proto3,oneof"`
+}
+
 func (*WorkerMessage_Hello) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Credit) isWorkerMessage_Message() {}
@@ -482,6 +497,8 @@ func (*WorkerMessage_Fragment) isWorkerMessage_Message() {}
 func (*WorkerMessage_FragmentReceipt) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_OutputChunk) isWorkerMessage_Message() {}
+
+func (*WorkerMessage_ClaimStarts) isWorkerMessage_Message() {}
 
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -960,7 +977,11 @@ type Hello struct {
 	// cluster must assume that such an execution has begun as soon as it is leased. Since 0.6.0.
 	ClaimsStarts bool `protobuf:"varint,21,opt,name=claims_starts,json=claimsStarts,proto3" json:"claims_starts,omitempty"`
 	// True if the worker responds to OutputRequest. Since 0.6.0.
-	ServesOutput  bool `protobuf:"varint,22,opt,name=serves_output,json=servesOutput,proto3" json:"serves_output,omitempty"`
+	ServesOutput bool `protobuf:"varint,22,opt,name=serves_output,json=servesOutput,proto3" json:"serves_output,omitempty"`
+	// If not 0, the grace time of the worker's RUNNING executions whose jobs lack one: they stay leased for this long
+	// after the session has expired, but for at most 7 days. Then they are lost, and leased again as usual. Its LEASED
+	// executions count as not begun. Ignored below cluster level 6. Since 0.6.0.
+	RunGraceMs    uint64 `protobuf:"varint,23,opt,name=run_grace_ms,json=runGraceMs,proto3" json:"run_grace_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1077,6 +1098,13 @@ func (x *Hello) GetServesOutput() bool {
 		return x.ServesOutput
 	}
 	return false
+}
+
+func (x *Hello) GetRunGraceMs() uint64 {
+	if x != nil {
+		return x.RunGraceMs
+	}
+	return 0
 }
 
 // A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their
@@ -1381,8 +1409,10 @@ type LeaseBatch struct {
 	// True if the cluster stores all fields of a Note, and up to 1 MiB of output, as from cluster level 6 on. Otherwise
 	// send only `output`, and no checkpoints. Since 0.6.0.
 	KeepsLongOutput bool `protobuf:"varint,21,opt,name=keeps_long_output,json=keepsLongOutput,proto3" json:"keeps_long_output,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// True if the cluster understands ClaimStarts and Failure.cancels, as from cluster level 6 on. Since 0.6.0.
+	AllowsStartClaims bool `protobuf:"varint,22,opt,name=allows_start_claims,json=allowsStartClaims,proto3" json:"allows_start_claims,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1544,6 +1574,13 @@ func (x *LeaseBatch) GetIsPooled() bool {
 func (x *LeaseBatch) GetKeepsLongOutput() bool {
 	if x != nil {
 		return x.KeepsLongOutput
+	}
+	return false
+}
+
+func (x *LeaseBatch) GetAllowsStartClaims() bool {
+	if x != nil {
+		return x.AllowsStartClaims
 	}
 	return false
 }
@@ -2024,6 +2061,206 @@ func (x *Started) GetStartedMs() int64 {
 	return 0
 }
 
+// Makes leased executions RUNNING, and records their starts. The node responds with a Confirm. Safe to repeat. Sent in
+// one exchange with the outcomes that it follows, it shares their Raft commit. Since 0.6.0.
+type ClaimStarts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// See Ack.sequence.
+	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// 1–100 claims.
+	Claims []*StartClaim `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	// Up to 1,000 executions. While the session has any of these leases, all claims are deferred. List the unconfirmed
+	// outcomes here, so that no start is ever stored without the outcome that has freed its slot.
+	After         []*LeasedExecutions `protobuf:"bytes,3,rep,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimStarts) Reset() {
+	*x = ClaimStarts{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimStarts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimStarts) ProtoMessage() {}
+
+func (x *ClaimStarts) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimStarts.ProtoReflect.Descriptor instead.
+func (*ClaimStarts) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ClaimStarts) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *ClaimStarts) GetClaims() []*StartClaim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *ClaimStarts) GetAfter() []*LeasedExecutions {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+type StartClaim struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Token       uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
+	ExecutionId uint64                 `protobuf:"fixed64,2,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// If not empty, a dedup key in the job's namespace, which is claimed as by ClaimRequest.records_start.
+	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// If not empty, a dedup key in that namespace, which is read as by ClaimRequest.read_only. Neither key may contain
+	// "/step/".
+	ReadKey       string `protobuf:"bytes,4,opt,name=read_key,json=readKey,proto3" json:"read_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartClaim) Reset() {
+	*x = StartClaim{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartClaim) ProtoMessage() {}
+
+func (x *StartClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartClaim.ProtoReflect.Descriptor instead.
+func (*StartClaim) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *StartClaim) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *StartClaim) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *StartClaim) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *StartClaim) GetReadKey() string {
+	if x != nil {
+		return x.ReadKey
+	}
+	return ""
+}
+
+type StartOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the lease has ended. The claim has then changed nothing.
+	IsGranted bool `protobuf:"varint,1,opt,name=is_granted,json=isGranted,proto3" json:"is_granted,omitempty"`
+	// True if another lease has claimed `key` before.
+	HadBegun bool `protobuf:"varint,2,opt,name=had_begun,json=hadBegun,proto3" json:"had_begun,omitempty"`
+	// The first 256 bytes of the value of `read_key`; unset unless that key is completed.
+	Value         []byte `protobuf:"bytes,3,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartOutcome) Reset() {
+	*x = StartOutcome{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartOutcome) ProtoMessage() {}
+
+func (x *StartOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartOutcome.ProtoReflect.Descriptor instead.
+func (*StartOutcome) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *StartOutcome) GetIsGranted() bool {
+	if x != nil {
+		return x.IsGranted
+	}
+	return false
+}
+
+func (x *StartOutcome) GetHadBegun() bool {
+	if x != nil {
+		return x.HadBegun
+	}
+	return false
+}
+
+func (x *StartOutcome) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 // Renews the session, and lists the fencing tokens of the worker's leases. If a lease is not listed although it was
 // granted more than the node's grant timeout ago, the node assumes that it never arrived. Its executions are then
 // leased again.
@@ -2041,7 +2278,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2053,7 +2290,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2066,7 +2303,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -2101,7 +2338,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2350,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2363,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Renewed) GetSequence() uint64 {
@@ -2151,7 +2388,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2400,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2413,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Ack) GetSequence() uint64 {
@@ -2218,7 +2455,7 @@ type Completed struct {
 
 func (x *Completed) Reset() {
 	*x = Completed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2467,7 @@ func (x *Completed) String() string {
 func (*Completed) ProtoMessage() {}
 
 func (x *Completed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2480,7 @@ func (x *Completed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completed.ProtoReflect.Descriptor instead.
 func (*Completed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Completed) GetToken() uint64 {
@@ -2303,7 +2540,7 @@ type Fail struct {
 
 func (x *Fail) Reset() {
 	*x = Fail{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2552,7 @@ func (x *Fail) String() string {
 func (*Fail) ProtoMessage() {}
 
 func (x *Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2565,7 @@ func (x *Fail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fail.ProtoReflect.Descriptor instead.
 func (*Fail) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Fail) GetSequence() uint64 {
@@ -2383,14 +2620,17 @@ type Failure struct {
 	// The handler is past its run timeout, but has not stopped. From cluster level 6 on, it keeps its place in limits and
 	// keys. List the token in heartbeats, and send a Release once the handler has ended and this failure is confirmed.
 	// Since 0.6.0.
-	StillRuns     bool `protobuf:"varint,11,opt,name=still_runs,json=stillRuns,proto3" json:"still_runs,omitempty"`
+	StillRuns bool `protobuf:"varint,11,opt,name=still_runs,json=stillRuns,proto3" json:"still_runs,omitempty"`
+	// The work is no longer wanted, so the execution is cancelled instead of becoming a dead letter. Needs `permanent`,
+	// and LeaseBatch.allows_start_claims. Ignored for an execution with children. Since 0.6.0.
+	Cancels       bool `protobuf:"varint,12,opt,name=cancels,proto3" json:"cancels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2642,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2655,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Failure) GetToken() uint64 {
@@ -2495,6 +2735,13 @@ func (x *Failure) GetStillRuns() bool {
 	return false
 }
 
+func (x *Failure) GetCancels() bool {
+	if x != nil {
+		return x.Cancels
+	}
+	return false
+}
+
 // The output or progress of one attempt. A cluster below level 3 ignores it. Since 0.3.0.
 type Note struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -2519,7 +2766,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2778,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2791,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Note) GetToken() uint64 {
@@ -2615,7 +2862,7 @@ type OutputRequest struct {
 
 func (x *OutputRequest) Reset() {
 	*x = OutputRequest{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2874,7 @@ func (x *OutputRequest) String() string {
 func (*OutputRequest) ProtoMessage() {}
 
 func (x *OutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2887,7 @@ func (x *OutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRequest.ProtoReflect.Descriptor instead.
 func (*OutputRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *OutputRequest) GetRequest() uint64 {
@@ -2706,7 +2953,7 @@ type OutputChunk struct {
 
 func (x *OutputChunk) Reset() {
 	*x = OutputChunk{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2718,7 +2965,7 @@ func (x *OutputChunk) String() string {
 func (*OutputChunk) ProtoMessage() {}
 
 func (x *OutputChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2731,7 +2978,7 @@ func (x *OutputChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputChunk.ProtoReflect.Descriptor instead.
 func (*OutputChunk) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OutputChunk) GetRequest() uint64 {
@@ -2793,7 +3040,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +3052,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +3065,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -2861,14 +3108,16 @@ type Confirm struct {
 	// Only if Fail.wants_dead_letters was set: the executions in the Fail that are now dead letters, provided that the
 	// Fail named their last lease. They are listed even if an earlier copy of the message or a run timeout ended the
 	// attempt. Since 0.3.0.
-	DeadLetters   []*LeasedExecutions `protobuf:"bytes,4,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	DeadLetters []*LeasedExecutions `protobuf:"bytes,4,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	// For a ClaimStarts: one outcome for each claim, or none if the claims were deferred. Since 0.6.0.
+	Starts        []*StartOutcome `protobuf:"bytes,5,rep,name=starts,proto3" json:"starts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +3129,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +3142,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -2924,6 +3173,13 @@ func (x *Confirm) GetDeadLetters() []*LeasedExecutions {
 	return nil
 }
 
+func (x *Confirm) GetStarts() []*StartOutcome {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
 type CancelExecution struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"fixed64,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -2942,7 +3198,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3210,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3223,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -3017,7 +3273,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3029,7 +3285,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3042,7 +3298,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -3068,7 +3324,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3336,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3349,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -3116,7 +3372,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3128,7 +3384,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3141,7 +3397,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -3159,7 +3415,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3171,7 +3427,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3184,7 +3440,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{36}
 }
 
 type SessionLost struct {
@@ -3196,7 +3452,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3464,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3477,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -3235,7 +3491,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\x8e\x06\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xce\x06\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -3251,7 +3507,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bexchange\x18\v \x01(\v2\x1c.raftsched.v1.WorkerExchangeH\x00R\bexchange\x124\n" +
 	"\bfragment\x18\f \x01(\v2\x16.raftsched.v1.FragmentH\x00R\bfragment\x12J\n" +
 	"\x10fragment_receipt\x18\r \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceipt\x12>\n" +
-	"\foutput_chunk\x18\x0e \x01(\v2\x19.raftsched.v1.OutputChunkH\x00R\voutputChunkB\t\n" +
+	"\foutput_chunk\x18\x0e \x01(\v2\x19.raftsched.v1.OutputChunkH\x00R\voutputChunk\x12>\n" +
+	"\fclaim_starts\x18\x0f \x01(\v2\x19.raftsched.v1.ClaimStartsH\x00R\vclaimStartsB\t\n" +
 	"\amessage\"\xab\x05\n" +
 	"\rServerMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.raftsched.v1.WelcomeH\x00R\awelcome\x12;\n" +
@@ -3280,7 +3537,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xb6\x03\n" +
+	"intervalMs\"\xd8\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -3294,7 +3551,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\x123\n" +
 	"\tslot_pool\x18\x14 \x01(\v2\x16.raftsched.v1.SlotPoolR\bslotPool\x12#\n" +
 	"\rclaims_starts\x18\x15 \x01(\bR\fclaimsStarts\x12#\n" +
-	"\rserves_output\x18\x16 \x01(\bR\fservesOutput\"<\n" +
+	"\rserves_output\x18\x16 \x01(\bR\fservesOutput\x12 \n" +
+	"\frun_grace_ms\x18\x17 \x01(\x04R\n" +
+	"runGraceMs\"<\n" +
 	"\bSlotPool\x12\x1a\n" +
 	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
@@ -3316,7 +3575,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
 	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
-	"\x06_slots\"\xb4\a\n" +
+	"\x06_slots\"\xe4\a\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -3339,7 +3598,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x120\n" +
 	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x12\x1b\n" +
 	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x12*\n" +
-	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x1aY\n" +
+	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x12.\n" +
+	"\x13allows_start_claims\x18\x16 \x01(\bR\x11allowsStartClaims\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
@@ -3384,7 +3644,23 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\aStarted\x126\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\x06leases\x12\x1d\n" +
 	"\n" +
-	"started_ms\x18\x02 \x01(\x03R\tstartedMs\"d\n" +
+	"started_ms\x18\x02 \x01(\x03R\tstartedMs\"\x91\x01\n" +
+	"\vClaimStarts\x12\x1a\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
+	"\x06claims\x18\x02 \x03(\v2\x18.raftsched.v1.StartClaimR\x06claims\x124\n" +
+	"\x05after\x18\x03 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\x05after\"r\n" +
+	"\n" +
+	"StartClaim\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
+	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\x19\n" +
+	"\bread_key\x18\x04 \x01(\tR\areadKey\"o\n" +
+	"\fStartOutcome\x12\x1d\n" +
+	"\n" +
+	"is_granted\x18\x01 \x01(\bR\tisGranted\x12\x1b\n" +
+	"\thad_begun\x18\x02 \x01(\bR\bhadBegun\x12\x19\n" +
+	"\x05value\x18\x03 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
+	"\x06_value\"d\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vheld_tokens\x18\x02 \x03(\x06R\n" +
@@ -3408,7 +3684,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\bfailures\x18\x02 \x03(\v2\x15.raftsched.v1.FailureR\bfailures\x12(\n" +
 	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\x12,\n" +
-	"\x12wants_dead_letters\x18\x04 \x01(\bR\x10wantsDeadLetters\"\xcf\x02\n" +
+	"\x12wants_dead_letters\x18\x04 \x01(\bR\x10wantsDeadLetters\"\xe9\x02\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x1d\n" +
@@ -3425,7 +3701,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	" \x03(\tR\n" +
 	"errorBases\x12\x1d\n" +
 	"\n" +
-	"still_runs\x18\v \x01(\bR\tstillRuns\"\x92\x02\n" +
+	"still_runs\x18\v \x01(\bR\tstillRuns\x12\x18\n" +
+	"\acancels\x18\f \x01(\bR\acancels\"\x92\x02\n" +
 	"\x04Note\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x16\n" +
@@ -3454,12 +3731,13 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x01R\x05total\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xae\x01\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xe2\x01\n" +
 	"\aConfirm\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x13stale_execution_ids\x18\x02 \x03(\x06R\x11staleExecutionIds\x12\x14\n" +
 	"\x05retry\x18\x03 \x01(\bR\x05retry\x12A\n" +
-	"\fdead_letters\x18\x04 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\vdeadLetters\"\xbb\x01\n" +
+	"\fdead_letters\x18\x04 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\vdeadLetters\x122\n" +
+	"\x06starts\x18\x05 \x03(\v2\x1a.raftsched.v1.StartOutcomeR\x06starts\"\xbb\x01\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x06R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1a\n" +
@@ -3513,7 +3791,7 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(OutputKind)(0),           // 1: raftsched.v1.OutputKind
@@ -3536,83 +3814,90 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*JobKind)(nil),           // 18: raftsched.v1.JobKind
 	(*LeasedExecutions)(nil),  // 19: raftsched.v1.LeasedExecutions
 	(*Started)(nil),           // 20: raftsched.v1.Started
-	(*Heartbeat)(nil),         // 21: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 22: raftsched.v1.Renewed
-	(*Ack)(nil),               // 23: raftsched.v1.Ack
-	(*Completed)(nil),         // 24: raftsched.v1.Completed
-	(*Fail)(nil),              // 25: raftsched.v1.Fail
-	(*Failure)(nil),           // 26: raftsched.v1.Failure
-	(*Note)(nil),              // 27: raftsched.v1.Note
-	(*OutputRequest)(nil),     // 28: raftsched.v1.OutputRequest
-	(*OutputChunk)(nil),       // 29: raftsched.v1.OutputChunk
-	(*ProgressReport)(nil),    // 30: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 31: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 32: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 33: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 34: raftsched.v1.Release
-	(*Goodbye)(nil),           // 35: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 36: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 37: raftsched.v1.SessionLost
-	nil,                       // 38: raftsched.v1.LeaseBatch.ProgressEntry
-	nil,                       // 39: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 40: raftsched.v1.ResultEncoding
+	(*ClaimStarts)(nil),       // 21: raftsched.v1.ClaimStarts
+	(*StartClaim)(nil),        // 22: raftsched.v1.StartClaim
+	(*StartOutcome)(nil),      // 23: raftsched.v1.StartOutcome
+	(*Heartbeat)(nil),         // 24: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 25: raftsched.v1.Renewed
+	(*Ack)(nil),               // 26: raftsched.v1.Ack
+	(*Completed)(nil),         // 27: raftsched.v1.Completed
+	(*Fail)(nil),              // 28: raftsched.v1.Fail
+	(*Failure)(nil),           // 29: raftsched.v1.Failure
+	(*Note)(nil),              // 30: raftsched.v1.Note
+	(*OutputRequest)(nil),     // 31: raftsched.v1.OutputRequest
+	(*OutputChunk)(nil),       // 32: raftsched.v1.OutputChunk
+	(*ProgressReport)(nil),    // 33: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 34: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 35: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 36: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 37: raftsched.v1.Release
+	(*Goodbye)(nil),           // 38: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 39: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 40: raftsched.v1.SessionLost
+	nil,                       // 41: raftsched.v1.LeaseBatch.ProgressEntry
+	nil,                       // 42: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 43: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	9,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
 	12, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
 	20, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	21, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	23, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	25, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	33, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	34, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	35, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	24, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	26, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	28, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	36, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	37, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	38, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
 	15, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
 	7,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
 	5,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
 	6,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	29, // 13: raftsched.v1.WorkerMessage.output_chunk:type_name -> raftsched.v1.OutputChunk
-	11, // 14: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
-	13, // 15: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	31, // 16: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	22, // 17: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	32, // 18: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	36, // 19: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	37, // 20: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
-	8,  // 21: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
-	5,  // 22: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
-	6,  // 23: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	28, // 24: raftsched.v1.ServerMessage.output_request:type_name -> raftsched.v1.OutputRequest
-	3,  // 25: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
-	4,  // 26: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
-	10, // 27: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
-	18, // 28: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
-	16, // 29: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
-	14, // 30: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	38, // 31: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	39, // 32: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
-	17, // 33: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	17, // 34: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 35: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	19, // 36: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	24, // 37: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	27, // 38: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	40, // 39: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	26, // 40: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	27, // 41: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	30, // 42: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 43: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
-	19, // 44: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	2,  // 45: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	19, // 46: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	30, // 47: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	3,  // 48: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	4,  // 49: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	49, // [49:50] is the sub-list for method output_type
-	48, // [48:49] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	32, // 13: raftsched.v1.WorkerMessage.output_chunk:type_name -> raftsched.v1.OutputChunk
+	21, // 14: raftsched.v1.WorkerMessage.claim_starts:type_name -> raftsched.v1.ClaimStarts
+	11, // 15: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
+	13, // 16: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
+	34, // 17: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	25, // 18: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	35, // 19: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	39, // 20: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	40, // 21: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	8,  // 22: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
+	5,  // 23: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
+	6,  // 24: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
+	31, // 25: raftsched.v1.ServerMessage.output_request:type_name -> raftsched.v1.OutputRequest
+	3,  // 26: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
+	4,  // 27: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
+	10, // 28: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
+	18, // 29: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
+	16, // 30: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
+	14, // 31: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
+	41, // 32: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	42, // 33: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	17, // 34: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	17, // 35: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 36: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	19, // 37: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	22, // 38: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
+	19, // 39: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
+	27, // 40: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	30, // 41: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	43, // 42: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	29, // 43: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	30, // 44: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	33, // 45: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 46: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	19, // 47: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	23, // 48: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
+	2,  // 49: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	19, // 50: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	33, // 51: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 52: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 53: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	53, // [53:54] is the sub-list for method output_type
+	52, // [52:53] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -3636,6 +3921,7 @@ func file_raftsched_v1_worker_proto_init() {
 		(*WorkerMessage_Fragment)(nil),
 		(*WorkerMessage_FragmentReceipt)(nil),
 		(*WorkerMessage_OutputChunk)(nil),
+		(*WorkerMessage_ClaimStarts)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
@@ -3651,13 +3937,14 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_OutputRequest)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[9].OneofWrappers = []any{}
+	file_raftsched_v1_worker_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   37,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

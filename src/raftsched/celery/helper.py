@@ -9,7 +9,7 @@ import sys
 import threading
 
 from raftsched.celery.options import Options
-from raftsched.celery.protocol import Call, Frames, frame
+from raftsched.celery.protocol import Call, Frames, Setup, frame
 
 logger = logging.getLogger(__name__)
 
@@ -24,7 +24,7 @@ class Helper:
     Invariant: the helper always reads its socket, so a call blocks only briefly.
     """
 
-    def __init__(self, options: Options, name: str) -> None:
+    def __init__(self, options: Options, setup: Setup) -> None:
         self._socket, theirs = socket.socketpair()
         # The application may have set a default timeout for all sockets.
         self._socket.settimeout(None)
@@ -43,11 +43,11 @@ class Helper:
                 [sys.executable, "-P", "-m", f"{__package__}.helper_process", str(theirs.fileno()), str(os.getpid())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[theirs.fileno(), *([] if setup.record is None else [setup.record[1]])],
                 env={**os.environ, "PYTHONPATH": path},
                 start_new_session=True,
             )
-        self.call("configure", options, name)
+        self.call("configure", options, setup)
 
     @property
     def is_usable(self) -> bool:

@@ -1,18 +1,21 @@
 """Takes a job from its lease to Celery's pool, and reports how it has ended. It runs in the worker's main process.
 
     leased ─▶ RECEIVED ─▶ WAITING ─▶ CLAIMING ─▶ CLAIMED ─▶ RUNNING ─▶ ended
+        └───▶ DELEGATED ───────────────────────────────────────────▶ ended
 
 * RECEIVED: Celery has the message. It keeps it here for a rate limit, or if its clock has not reached the `eta` yet.
-* WAITING: Celery wants to run the task, but the pool will have no slot for it soon.
-* CLAIMING: the cluster is recording that the task begins (`Context.claim_start`).
+* WAITING: Celery wants to run the task, but no process is idle.
+* CLAIMING: a process is idle, and the cluster is recording that the task begins, with the outcome of the previous one.
 * CLAIMED: it has. If an earlier lease had claimed the task, it runs again only with `acks_late`.
 * RUNNING: the pool has the task.
+* DELEGATED: a custom consumer or a task's own `Strategy` has the message, and may be working on it. It counts as
+  running, and ends when it is acknowledged or rejected. A strategy that passes it on makes it WAITING.
 
-The lease lasts until the task has ended, whatever `acks_late` says. The worker leases little more than its pool can
-start, so a slow task holds up no others. A message that Celery does not pass to the pool, such as one for a custom
-consumer, ends when it is acknowledged or rejected.
+The lease lasts until the task has ended, whatever `acks_late` says. The helper leases quick tasks ahead, and passes
+each on when a slot becomes free. So a slow task holds up no others, and one commit lies between two tasks of a process.
 """
 
+import contextlib
 import logging
 import select
 import socket
@@ -34,17 +37,17 @@ from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.broker import Broker
 from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
-from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.messages import Message
 from raftsched.celery.options import handler_of
-from raftsched.celery.protocol import CANCELLED, READ_WITHIN_S, RETURNED, SUCCEEDED, Call, End, Lease, Outcome
+from raftsched.celery.protocol import CANCELLED, READ_WITHIN_S, RETURNED, SUCCEEDED, Call, End, Lease, Outcome, Setup
 from raftsched.client import ReceivedBroadcasts
+from raftsched.client.worker.session_records import Record, create_blank_anywhere
 
 logger = logging.getLogger(__name__)
 
 # A task that finds no slot for this long goes back to the cluster, for another worker.
 _LONGEST_WAIT_S = 0.5
-# The most messages in the stage RECEIVED. For tasks, `worker_prefetch_multiplier` sets a lower limit.
+# The most messages in the stages RECEIVED and DELEGATED. For tasks, `worker_prefetch_multiplier` sets a lower limit.
 _MAX_RECEIVED = 10_000
 _MAX_REMEMBERED = 10_000
 # A helper that dies sooner than this after its start would do so again, so the worker ends.
@@ -57,6 +60,12 @@ class Stage(Enum):
     CLAIMING = auto()
     CLAIMED = auto()
     RUNNING = auto()
+    DELEGATED = auto()
+
+
+# The stages in which other code has the message, and those in which a task may be doing its work.
+_WITH_CELERY = (Stage.RECEIVED, Stage.DELEGATED)
+_BEGUN = (Stage.RUNNING, Stage.DELEGATED)
 
 
 @dataclass(slots=True, eq=False)
@@ -67,6 +76,8 @@ class Delivery:
     lease: Lease
     message: Message
     is_last_attempt: bool
+    # The key of its start record.
+    start_key: str
     is_leased: bool = True
     stage: Stage = Stage.RECEIVED
     # When it has reached its stage, by the monotonic clock.
@@ -100,6 +111,8 @@ class Intake:
     work. The exception is `_end`, which reports at once, because the main loop no longer runs during a shutdown.
 
     Invariant: no task is passed to the pool unless its claim is on a majority's disks, and a slot is free.
+
+    Invariant: a claim is made only for a free slot, and after the `end` that has freed it.
     """
 
     def __init__(self, consumer: WorkerConsumer) -> None:
@@ -127,8 +140,13 @@ class Intake:
         # The latest final outcomes, by identity. If a session is lost before the cluster has confirmed one, the job may
         # come back to this worker.
         self._remembered: OrderedDict[tuple[int, str], Outcome] = OrderedDict()
-        self._lookahead = Lookahead()
-        self._may_claim_ahead = not _wants_no_prefetch(consumer)
+        # What a new helper needs to take over from one that has died: the session's Welcome and queues, and the
+        # outcomes that the cluster may not have yet.
+        self._welcome = b""
+        self._session_queues: tuple[str, ...] = ()
+        self._unconfirmed: dict[Lease, Outcome] = {}
+        # The pool's processes are forked later, and inherit the lock on this record.
+        self._record = _blank_record()
         # Work for the main loop, and the sockets that wake it.
         self._posted: deque[Callable[[], None]] = deque()
         self._wake_reader, self._wake_writer = socket.socketpair()
@@ -158,6 +176,8 @@ class Intake:
             self._start_helper()
         # At a reconnect, Celery drops the requests that its pool has not accepted yet.
         self._return(one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request))
+        # The messages of the earlier connection can no longer be acknowledged.
+        self._return(self._stages[Stage.DELEGATED])
         self._topics = ()
         self._calls.append(("take_ticks", True))
         self.consumers_changed()
@@ -170,13 +190,13 @@ class Intake:
         hub.add_reader(self._wake_reader.fileno(), self._on_woken)
 
     def detach(self) -> None:
-        """Stops leasing, and returns every job that is not running."""
+        """Stops leasing, and returns every job that is not running. The transport still passes on acknowledgements."""
         if self._transport is None:
             return
-        self._transport.feed = self._transport = None
+        self._transport = None
         self._queues = {}
         self._run_posted()
-        self._return(one for one in self._by_tag.values() if one.stage is not Stage.RUNNING)
+        self._return(one for one in self._by_tag.values() if one.stage not in _BEGUN)
         self._calls.append(("take_ticks", False))
         self._call_helper(concurrency=0)
 
@@ -184,25 +204,53 @@ class Intake:
         self.detach()
         for signal, _ in self._receivers:
             signal.disconnect(dispatch_uid=id(self))
-        if self._helper is not None:
-            self._run_posted()
-            if not internals.is_cold_shutdown():
-                # The pool has reported every start by now. It drops the requests for which it had no process yet.
-                dropped = [one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request)]
-                self._calls += [("start", one.lease, False) for one in dropped]
-            self._call_helper(concurrency=0)
-            self._stop_helper()
+        self._run_posted()
+        status = 1 if self._helper is None else self._close_helper()
+        if status and (self._unconfirmed or self._by_tag):
+            # The helper has died, perhaps during the shutdown, when the main loop no longer watches it.
+            self._start_helper()
+            self._close_helper()
+        if self._record is not None:
+            # This removes only a blank record. The helper has renamed any other, and removed it if that is safe.
+            with contextlib.suppress(OSError):
+                self._record.remove()
+            self._record.unlock()
         if self._hub is not None:
             self._hub.remove(self._wake_reader.fileno())
         self._is_woken = True
         self._wake_reader.close()
         self._wake_writer.close()
 
+    def _close_helper(self) -> int:
+        if not internals.is_cold_shutdown():
+            # The pool has reported every start by now. It drops the requests for which it had no process yet.
+            dropped = [one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request)]
+            self._calls += [("start", one.lease, False) for one in dropped]
+        self._call_helper(concurrency=0)
+        return self._stop_helper()
+
     def _start_helper(self) -> None:
-        self._helper = self._broker.helper = Helper(self._broker.options, self._consumer.hostname)
+        record = None if self._record is None else (str(self._record.path), self._record.descriptor)
+        setup = Setup(self._consumer.hostname, not self._consumer.app.conf.get("worker_disable_prefetch"), record)
+        self._helper = self._broker.helper = Helper(self._broker.options, setup)
         self._helper.call("tasks", {handler_of(name) for name in self._consumer.app.tasks})
         self._helper.call("schedule", self._entries.names, self._entries.schedules)
         self._helper_started_s, self._served, self._topics = time.monotonic(), (), ()
+        if self._welcome:
+            self._resume(self._helper)
+
+    def _resume(self, new: Helper) -> None:
+        """Lets a new helper take over the session. The cluster keeps the running tasks' leases for the grace time."""
+        leased = [one for one in self._by_tag.values() if one.is_leased]
+        leases = list({*self._unconfirmed, *(one.lease for one in leased)})
+        new.call("resume", self._welcome, self._session_queues, leases)
+        # From here on, the helper accepts the outcomes that other threads send.
+        outcomes = self._unconfirmed | {one.lease: one.outcome for one in leased if one.outcome is not None}
+        calls: list[Call] = [("start", one.lease, True) for one in leased if one.stage in _BEGUN]
+        calls += [("start", lease, True) for lease in self._unconfirmed]
+        calls += [("end", lease, outcome) for lease, outcome in outcomes.items()]
+        calls += [_claim_call(one) for one in leased if one.stage in (Stage.CLAIMING, Stage.CLAIMED)]
+        new.call_all(calls)
 
     def _stop_helper(self) -> int:
         assert self._helper is not None
@@ -216,8 +264,6 @@ class Intake:
         if time.monotonic() - self._helper_started_s < _SHORTEST_HELPER_LIFE_S:
             self._on_failed(f"its helper process has ended with the status {status}")
         logger.error("the helper process has ended with the status %d: starting another", status)
-        for delivery in list(self._by_tag.values()):
-            self._on_lost(delivery.lease)
         self._start_helper()
         if self._hub is not None:
             self.register(self._hub)
@@ -226,8 +272,10 @@ class Intake:
     # --- the transport's Feed ---
 
     def consumers_changed(self) -> None:
-        transport = self._transport
+        if (transport := self._transport) is None:
+            return
         self._queues = {self._broker.options.queue(name): name for name in transport.job_queues}
+        self._session_queues = tuple(self._queues) or self._session_queues
         if self._topics != transport.listener.topics:
             self._topics = transport.listener.topics
             self._calls.append(("listen", self._topics, transport.listener.cursor))
@@ -245,7 +293,7 @@ class Intake:
 
         The delay lets `_on_revoked` come first: Celery acknowledges a revoked task before it sends `task_revoked`.
         """
-        if (delivery := self._by_tag.get(delivery_tag)) is not None and delivery.stage is Stage.RECEIVED:
+        if (delivery := self._by_tag.get(delivery_tag)) is not None and delivery.stage in _WITH_CELERY:
             self._post(self._end, delivery, outcome)
 
     def drain(self, timeout_s: float | None) -> None:
@@ -294,22 +342,24 @@ class Intake:
         self._advance()
 
     def _advance(self) -> None:
-        """Starts and claims what the pool has room for, and tells the helper how many leases to hold."""
+        """Starts and claims what the pool has room for, and tells the helper how many jobs to pass on."""
         consumer, stages, self.is_serving = self._consumer, self._stages, True
-        slots = internals.pool_slots(consumer)
-        ahead = self._lookahead.ahead(slots) if self._may_claim_ahead else 0
+        slots, most_slots = internals.pool_slots(consumer), internals.most_slots(consumer)
+        taken = len(stages[Stage.CLAIMING]) + len(stages[Stage.CLAIMED]) + len(stages[Stage.RUNNING])
+        if slots < min(most_slots, taken + len(stages[Stage.WAITING])):
+            internals.grow_pool(consumer)
+            slots = internals.pool_slots(consumer)
         starting = []
         while stages[Stage.CLAIMED] and len(stages[Stage.RUNNING]) < slots:
             starting.append(delivery := next(iter(stages[Stage.CLAIMED])))
             self._move(delivery, Stage.RUNNING)
             self._calls.append(("start", delivery.lease, True))
-        taken = len(stages[Stage.CLAIMING]) + len(stages[Stage.CLAIMED]) + len(stages[Stage.RUNNING])
-        for _ in range(min(len(stages[Stage.WAITING]), slots + ahead - taken)):
+        for _ in range(min(len(stages[Stage.WAITING]), slots - taken)):
             self._move(delivery := next(iter(stages[Stage.WAITING])), Stage.CLAIMING)
-            self._calls.append(("claim", delivery.lease, revokes.key_of(delivery.request.id)))
-        prefetch = slots * consumer.prefetch_multiplier or _MAX_RECEIVED
-        kept = min(len(stages[Stage.RECEIVED]), prefetch + self._not_tasks, _MAX_RECEIVED)
-        self._call_helper(concurrency=max(0, slots + ahead + kept - self._unleased))
+            self._calls.append(_claim_call(delivery))
+        prefetch = most_slots * consumer.prefetch_multiplier or _MAX_RECEIVED
+        kept = min(sum(len(stages[stage]) for stage in _WITH_CELERY), prefetch + self._not_tasks, _MAX_RECEIVED)
+        self._call_helper(concurrency=max(0, most_slots + kept - self._unleased))
         for delivery in starting:
             self._to_pool(delivery.request)
 
@@ -334,29 +384,46 @@ class Intake:
 
     # --- the helper's calls ---
 
+    def _on_session(self, welcome: bytes) -> None:
+        self._welcome = welcome
+
     def _on_leased(
-        self, lease: Lease, queue: str, payload: bytes, scheduled_for: datetime, attempts_left: int, sent_s: float
+        self,
+        lease: Lease,
+        queue: str,
+        payload: bytes,
+        scheduled_for: datetime,
+        attempts_left: int,
+        start_key: str,
+        sent_s: float,
     ) -> None:
         try:
-            delivery = Delivery(lease, messages.decode(payload), is_last_attempt=not attempts_left)
+            delivery = Delivery(lease, messages.decode(payload), not attempts_left, start_key)
             messages.limit_eta(delivery.message, scheduled_for)
         except ValueError as error:
-            self._calls.append(("end", lease, internals.failure(End.DEAD_LETTER, error)))
+            self._report(lease, internals.failure(End.DEAD_LETTER, error))
             return
         self._run_posted()
+        if (earlier := self._by_execution.get(lease[0])) is not None and earlier.stage not in (Stage.CLAIMED, *_BEGUN):
+            # The cluster has taken the earlier lease back, as it does in an outage unless the start is claimed.
+            self._return([earlier])
         if self._read_s - sent_s > READ_WITHIN_S:
             # The helper may have taken the job back by now.
-            self._calls.append(("end", lease, RETURNED))
+            self._report(lease, RETURNED)
         elif (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
             self._adopt(earlier, lease)
         elif (outcome := self._remembered.get(delivery.identity)) is not None:
-            self._calls.append(("end", lease, outcome))
+            self._report(lease, outcome)
         elif queue not in self._queues or earlier is not None:
-            self._calls.append(("end", lease, RETURNED))
+            self._report(lease, RETURNED)
         else:
+            is_task = "task" in delivery.message["headers"]
+            if not is_task or internals.has_own_strategy(self._consumer.app, delivery.task_name):
+                delivery.stage = Stage.DELEGATED
+                self._calls.append(("start", lease, True))
             self._by_tag[lease] = self._by_execution[lease[0]] = delivery
-            self._stages[Stage.RECEIVED][delivery] = None
-            self._not_tasks += "task" not in delivery.message["headers"]
+            self._stages[delivery.stage][delivery] = None
+            self._not_tasks += not is_task
             self._deliver(delivery, self._queues[queue])
 
     def _deliver(self, delivery: Delivery, queue: str) -> None:
@@ -375,9 +442,8 @@ class Intake:
 
     def _on_claimed(self, lease: Lease, is_first: bool, revoke: bytes | None) -> None:
         """Decides whether a task may run. `is_first` is false if an earlier lease has begun the task."""
-        if (delivery := self._current(lease)) is None:
+        if (delivery := self._current(lease)) is None or delivery.stage is not Stage.CLAIMING:
             return
-        self._lookahead.claimed(time.monotonic() - delivery.since_s)
         request = delivery.request
         if revokes.applies(revoke, delivery.message):
             self._conclude(delivery, partial(internals.discard_as_revoked, request))
@@ -402,6 +468,8 @@ class Intake:
             return
         delivery.is_leased = False
         self._unleased += 1
+        if delivery.stage is Stage.DELEGATED:
+            return
         may_run_elsewhere = delivery.stage not in (Stage.CLAIMED, Stage.RUNNING) or delivery.request.task.acks_late
         if may_run_elsewhere and delivery.stage is not Stage.RUNNING:
             self._return([delivery])
@@ -414,7 +482,7 @@ class Intake:
             return
         if delivery.stage is Stage.RUNNING:
             self._interrupt(delivery, delivery.request.terminate)
-        elif delivery.stage is Stage.RECEIVED:
+        elif delivery.stage in _WITH_CELERY:
             self._end(delivery, CANCELLED)
         else:
             self._conclude(delivery, partial(internals.discard_as_revoked, delivery.request))
@@ -436,8 +504,9 @@ class Intake:
         assert self._helper is not None
         self._helper.call("sent", job, tick, self._entries.send(job, tick))
 
-    def _on_tick(self) -> None:
-        """Returns the tasks that have waited too long for a slot of a full pool."""
+    def _on_tick(self, tokens: set[int]) -> None:
+        """Forgets the confirmed outcomes, and returns the tasks that have waited too long for a slot of a full pool."""
+        self._unconfirmed = {lease: outcome for lease, outcome in self._unconfirmed.items() if lease[1] in tokens}
         if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):
             before_s = time.monotonic() - _LONGEST_WAIT_S
             waiting = (*self._stages[Stage.WAITING], *self._stages[Stage.CLAIMED])
@@ -458,6 +527,8 @@ class Intake:
         if delivery is None or delivery.outcome is not None:
             internals.forget(request)
         else:
+            if delivery.stage is Stage.DELEGATED:
+                self._calls.append(("start", delivery.lease, False))
             delivery.request = request
             self._move(delivery, Stage.WAITING)
 
@@ -482,6 +553,10 @@ class Intake:
                 current.call("end", delivery.reported_under, outcome)
             self._post(self._remove, delivery)
 
+    def _report(self, lease: Lease, outcome: Outcome) -> None:
+        self._unconfirmed[lease] = outcome
+        self._calls.append(("end", lease, outcome))
+
     def _return(self, deliveries: Iterable[Delivery]) -> None:
         """Gives jobs back to the cluster, without using up an attempt."""
         for delivery in [one for one in deliveries if one.outcome is None]:
@@ -491,8 +566,9 @@ class Intake:
     def _remove(self, delivery: Delivery) -> None:
         outcome = delivery.outcome
         assert outcome is not None
+        self._unconfirmed[delivery.lease] = outcome
         if delivery.reported_under != delivery.lease:
-            self._calls.append(("end", delivery.lease, outcome))
+            self._report(delivery.lease, outcome)
         del self._by_tag[delivery.tag], self._by_execution[delivery.lease[0]]
         del self._stages[delivery.stage][delivery]
         self._unleased -= not delivery.is_leased
@@ -500,11 +576,9 @@ class Intake:
         if delivery.watch is not None:
             delivery.watch.close()
             delivery.watch = None
-        if delivery.stage is Stage.RUNNING:
-            self._lookahead.finished()
-        elif delivery.stage is Stage.RECEIVED:
+        if delivery.stage in _WITH_CELERY:
             internals.forget_throttled(self._consumer, delivery.task_name, delivery.tag)
-        else:
+        elif delivery.stage is not Stage.RUNNING:
             internals.forget(delivery.request)
         if outcome.end not in (End.RETRIED, End.RETURNED, End.POSTPONED):
             self._remembered[delivery.identity] = outcome
@@ -525,10 +599,17 @@ def _settle_earlier_run(delivery: Delivery) -> Outcome | None:
     return None
 
 
-def _wants_no_prefetch(consumer: WorkerConsumer) -> bool:
-    """The solo pool never prefetches: a long task would keep the worker from returning what it has claimed ahead."""
-    is_disabled = consumer.prefetch_multiplier == 1 or consumer.app.conf.get("worker_disable_prefetch")
-    return bool(is_disabled) or internals.is_solo(consumer)
+def _claim_call(delivery: Delivery) -> Call:
+    return "claim", delivery.lease, delivery.start_key, revokes.key_of(delivery.request.id)
+
+
+def _blank_record() -> Record | None:
+    try:
+        return create_blank_anywhere()
+    except OSError as error:
+        problem = "cannot keep a session record, so a crash may delay tasks by visibility_timeout"
+        logger.warning("%s: set XDG_STATE_HOME to a writable directory (%s)", problem, error)
+        return None
 
 
 def _cancels_on_loss(consumer: WorkerConsumer) -> bool:

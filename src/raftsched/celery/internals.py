@@ -12,7 +12,7 @@ from functools import partial, wraps
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
-from celery import Celery, beat, signals, states
+from celery import Celery, Task, beat, signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
@@ -48,19 +48,31 @@ def revoke_memory_s() -> float:
 
 
 def pool_slots(consumer: WorkerConsumer) -> int:
-    """Returns how many tasks can run at once. An autoscaler grows the pool only for tasks that have arrived."""
-    if (autoscaler := getattr(consumer.controller, "autoscaler", None)) is not None:
-        return int(autoscaler.max_concurrency)
+    """Returns how many tasks the pool can run at once with the processes that it has now."""
     # Before 5.7, the gevent pool's `num_processes` counts the tasks that are running.
     pool = consumer.pool
-    return int(pool._pool.size if pool.is_green else pool.num_processes)
+    size = int(pool._pool.size if pool.is_green else pool.num_processes)
+    autoscaler = getattr(consumer.controller, "autoscaler", None)
+    return size if autoscaler is None else min(size, int(autoscaler.max_concurrency))
 
 
-def is_solo(consumer: WorkerConsumer) -> bool:
-    """Whether tasks run on the worker's main loop."""
-    from celery.concurrency.solo import TaskPool
+def most_slots(consumer: WorkerConsumer) -> int:
+    """Returns the number of slots to which the pool can grow."""
+    autoscaler = getattr(consumer.controller, "autoscaler", None)
+    return pool_slots(consumer) if autoscaler is None else int(autoscaler.max_concurrency)
 
-    return isinstance(consumer.pool, TaskPool)
+
+def grow_pool(consumer: WorkerConsumer) -> None:
+    """Lets the autoscaler look at the waiting tasks. Celery does not, for one that had an `eta` or a rate limit."""
+    with (autoscaler := consumer.controller.autoscaler).mutex:
+        autoscaler.maybe_scale()
+
+
+def has_own_strategy(app: Celery, task_name: str) -> bool:
+    """Whether the task may go to the pool without passing `intercept_requests`, as those of celery-batches do."""
+    if (task := app.tasks.get(task_name)) is None:
+        return False
+    return bool(task.Strategy != Task.Strategy or type(task).start_strategy is not Task.start_strategy)
 
 
 def intercept_requests(consumer: WorkerConsumer, receiver: Callable[[Request], None]) -> Callable[[Request], None]:

@@ -3,6 +3,8 @@
 import contextlib
 import difflib
 import hashlib
+import logging
+import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,6 +16,8 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.transport.addresses import chosen_addresses, host_and_port
 from raftsched.client.transport.pem_files import PemFiles, files_from_environment
 from raftsched.model import limits
+
+logger = logging.getLogger(__name__)
 
 SCHEME = "raftsched"
 _EXAMPLE_URL = "raftsched://a:7100/b:7100/c:7100"
@@ -30,6 +34,7 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "queue_order_strategy": ((str,), "a string"),
     "hide_arguments": ((bool,), "True or False"),
     "keep_for": ((int, float), "a number of seconds"),
+    "visibility_timeout": ((object,), "a number of seconds"),
     "shared_rate_limits": ((bool,), "True or False"),
     "beat": ((bool,), "True or False"),
     "backend_cleanup": ((bool,), "True or False"),
@@ -38,7 +43,7 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
 _KOMBU_OPTIONS = ("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout")
 # These tune connections or redelivery on other brokers. They are not taken for misspellings, and the URL may have them.
 _HARMLESS_OPTION = re.compile(
-    r"visibility_timeout|unacked_\w+|ack_emulation|fanout_(prefix|patterns)|sep|socket_\w+|retry_on_timeout"
+    r"unacked_\w+|ack_emulation|fanout_(prefix|patterns)|sep|socket_\w+|retry_on_timeout"
     r"|retry_policy|health_check_interval|max_connections|client_name|master_name|sentinel_kwargs|confirm_publish"
     r"|confirm_timeout|(read|write)_timeout|client_properties|polling_interval|wait_time_seconds|region"
 )
@@ -50,6 +55,7 @@ _NOT_IN_NAMESPACES = re.compile(r"[^a-z0-9-]|^default$")
 _NOT_IN_QUEUES = re.compile(r"[^a-z0-9._-]")
 _NOT_IN_HANDLERS = re.compile(r"[^A-Za-z0-9_.:/-]")
 _DIGEST_LENGTH = 8
+_DEFAULT_GRACE_S = limits.AT_MOST_ONCE_GRACE_DEFAULT_MS / 1000
 _BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 # How similar an unknown option must be to a known one to count as its misspelling, from 0 to 1.
 _MISSPELLING = 0.85
@@ -65,6 +71,8 @@ class Options:
     # The arguments of TlsFiles.
     tls_files: tuple[str, ...] | None = None
     send_timeout: float | None = None
+    # The grace time: for how many seconds the cluster waits for a silent worker's running tasks.
+    visibility_timeout: float = _DEFAULT_GRACE_S
     # Whether the names of tasks share a queue's slot time. Otherwise its tasks start in their order.
     fair_shares: bool = False
     # "redis" or "rabbitmq", or empty if the application has not said which order it expects; see priorities.py.
@@ -169,6 +177,8 @@ def _typed(value: object, types: tuple[type, ...], description: str, field: str)
 def _checked(name: str, value: Any, field: str) -> Any:
     if name == "namespace" and not _NAMESPACE.fullmatch(value):
         raise InvalidField("must be 1–63 characters of [a-z0-9-]", field=field)
+    if name == "visibility_timeout":
+        return _grace_s(value, field)
     if name == "send_timeout" and not value > 0:
         raise InvalidField("must be longer than 0 seconds", field=field)
     if name in _CHOICES and value not in _CHOICES[name]:
@@ -176,6 +186,15 @@ def _checked(name: str, value: Any, field: str) -> Any:
     if name == "keep_for" and value and not limits.RETENTION_AGE_MIN_MS <= value * 1000 <= limits.RETENTION_AGE_MAX_MS:
         raise InvalidField("must be from 1 second to 10 years, or 0 for the cluster's retention", field=field)
     return _priority_steps(value, field) if name == "priority_steps" else value
+
+
+def _grace_s(value: Any, field: str) -> float:
+    """Clamps the grace time to what the cluster allows. Release 0.5.0 accepted any value, so none is refused."""
+    with contextlib.suppress(TypeError, ValueError, OverflowError):
+        if not math.isnan(seconds := float(value)):
+            return min(max(seconds, 1.0), limits.AT_MOST_ONCE_GRACE_MAX_MS / 1000)
+    logger.warning("%s must be a number of seconds: using %d", field, _DEFAULT_GRACE_S)
+    return _DEFAULT_GRACE_S
 
 
 def _priority_steps(value: Any, field: str) -> tuple[int, ...]:

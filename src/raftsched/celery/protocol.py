@@ -1,29 +1,31 @@
 """What a Celery worker and its helper process say to each other. Each side calls the other's methods by name.
 
-| The worker calls              | Meaning                                                                      |
-|-------------------------------|------------------------------------------------------------------------------|
-| `configure(options, name)`    | the first call                                                               |
-| `tasks(handlers)`             | the handlers of the application's tasks                                      |
-| `schedule(names, schedules)`  | register these jobs, and pass on their ticks                                 |
-| `take_ticks(takes)`           | whether to lease ticks: not during a shutdown or a reconnect                 |
-| `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
-| `read(leases)`                | the worker has seen these jobs; the helper takes back those that it has not  |
-| `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
-| `start(lease, has_started)`   | the task goes to the pool; with False, the pool has dropped it unstarted     |
-| `end(lease, outcome)`         | report this to the cluster                                                   |
-| `listen(topics, cursor)`      | pass on these broadcasts                                                     |
-| `publish(topic, data)`        | send a broadcast                                                             |
-| `sent(job, tick, outcome)`    | the response to `due`                                                        |
-| `close()`                     | the last call; without it, the helper takes the worker for dead              |
+| The worker calls                 | Meaning                                                                          |
+|----------------------------------|----------------------------------------------------------------------------------|
+| `configure(options, setup)`      | the first call                                                                   |
+| `tasks(handlers)`                | the handlers of the application's tasks                                          |
+| `schedule(names, schedules)`     | register these jobs, and pass on their ticks                                     |
+| `resume(welcome, queues, leases)` | take over the session of a helper that has died, with these leases              |
+| `take_ticks(takes)`              | whether to lease ticks: not during a shutdown or a reconnect                     |
+| `serve(queues, concurrency)`     | lease from these queues, and pass on at most this many jobs at a time            |
+| `read(leases)`                   | the worker has seen these jobs; the helper takes back those that it has not      |
+| `claim(lease, key, revoke_key)`  | a process is idle: record the task's start in the cluster, and call `claimed`    |
+| `start(lease, has_started)`      | the task goes to the pool; with False, it has not started after all              |
+| `end(lease, outcome)`            | report this to the cluster, no later than any further claim                      |
+| `listen(topics, cursor)`         | pass on these broadcasts                                                         |
+| `publish(topic, data)`           | send a broadcast                                                                 |
+| `sent(job, tick, outcome)`       | the response to `due`                                                            |
+| `close()`                        | the last call; without it, the helper takes the worker for dead                  |
 
 | The helper calls                            | Meaning                                                        |
 |---------------------------------------------|----------------------------------------------------------------|
+| `session(welcome)`                          | the further leases belong to this session                      |
 | `leased(lease, queue, payload, …)`          | a job has arrived; `Intake._on_leased` lists all the arguments |
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
 | `heard(received)`                           | the result of a poll for broadcasts                            |
 | `due(job, tick)`                            | a schedule has ticked: send its entry's task                   |
-| `tick()`                                    | comes several times a second                                   |
+| `tick(tokens)`                              | comes often; the outcomes under all other tokens are confirmed |
 | `log(logger, level, text)`, `failed(text)`  | a log record; the cluster has rejected the worker              |
 """
 
@@ -47,6 +49,16 @@ Lease = tuple[int, int]
 Call = tuple[Any, ...]
 
 _LENGTH = struct.Struct(">I")
+
+
+class Setup(NamedTuple):
+    """What the helper needs to know about its worker."""
+
+    name: str
+    # Whether the helper may lease jobs before the pool has a slot for them.
+    leases_ahead: bool
+    # The first path and the descriptor of its session record (client/worker/session_records.py), if it has one.
+    record: tuple[str, int] | None
 
 
 class End(IntEnum):

@@ -52,7 +52,7 @@ class WorkerStatus:
     draining: bool = False
     # The handlers of which the worker gets only probes, because it fails their jobs and other workers do not.
     ejected_handlers: tuple[str, ...] = ()
-    # The last heartbeat of an *absent* worker, whose session stays open only for runs that start at most once.
+    # The last heartbeat of an *absent* worker, whose session stays open only for runs that have a grace time.
     absent_since: datetime | None = None
 
 

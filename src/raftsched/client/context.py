@@ -210,13 +210,17 @@ class Context:
         """The awaitable form of `claim_start`."""
         return await self._claim_start(self._calls, key)
 
-    async def _claim_start(self, calls: Calls, key: str) -> bool:
+    def start_key(self, key: str) -> str:
+        """Internal to the worker: returns the deduplication key of a start record. Raises InvalidField."""
         if not isinstance(key, str) or len(key) > _MAX_START_KEY_LENGTH:
             raise InvalidField(f"must be a string of at most {_MAX_START_KEY_LENGTH} characters", field="key")
+        return f"{self.execution_id}/start/{key}"
+
+    async def _claim_start(self, calls: Calls, key: str) -> bool:
         execution_id, token = self.execution_id, self.token
         claim = partial(
             KeyCalls.claim_key,
-            key=f"{execution_id}/start/{key}",
+            key=self.start_key(key),
             namespace=self.namespace,
             execution_id=execution_id,
             token=token,

@@ -9,7 +9,7 @@ from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.model.limits import BATCH_MAX_BYTES, DEDUP_BULK_MAX_REQUESTS
+from raftsched.model.limits import BATCH_MAX_BYTES, DEDUP_BULK_MAX_REQUESTS, START_CLAIMS_MAX
 from raftsched.state.commands.create_many import MAX_REQUESTS, request_of
 from raftsched.state.commands.keep_notes import MAX_NOTES
 from raftsched.state.merging import MAX_RENEWALS, divide
@@ -31,6 +31,7 @@ MERGED_AT_ONCE = {
     "ack": COMPLETED_AT_ONCE,
     "fail": FAILED_AT_ONCE,
     "release": COMPLETED_AT_ONCE,
+    "claim_starts": START_CLAIMS_MAX,
     "renew": MAX_RENEWALS,
     "close_session": 1,
     "create_many": MAX_REQUESTS,

@@ -24,6 +24,7 @@ from raftsched.model.limits import (
     RESULT_MAX_BYTES,
 )
 from raftsched.model.wire_format import repeated
+from raftsched.state.commands import claim_starts
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
 from raftsched.store.executions import similar_texts
@@ -221,10 +222,12 @@ def caused_by_suspension(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
     """Returns a Fail with similar failures grouped into failure blocks, or None if they must be listed singly.
 
-    That is so if they form too many blocks, repeat an execution, or include a snooze or an invalid value.
+    That is so if they form too many blocks, repeat an execution, or include a snooze, a cancel or an invalid value.
     """
     groups: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
+        if one.cancels:
+            return None
         shared = (
             one.token,
             one.permanent,
@@ -283,6 +286,8 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
                 "requires retry_after_ms, and cannot be combined with permanent",
                 field=f"fail.failures[{number}].snooze",
             )
+        if failure.cancels and not failure.permanent:
+            raise ProtocolViolation("requires permanent", field=f"fail.failures[{number}].cancels")
         command.fail.failures.add(
             token=failure.token,
             execution=failure.execution_id,
@@ -294,6 +299,7 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
             retry_after_ms=failure.retry_after_ms,
             snooze=failure.snooze,
             still_runs=failure.still_runs,
+            cancels=failure.cancels,
         )
     return command, len(fail.failures)
 
@@ -391,6 +397,17 @@ def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, i
             token=lease.token, executions=pack_ids(lease.execution_ids), started_ms=started.started_ms
         )
     return command, items
+
+
+def claim_command(session: int, claims: worker_pb2.ClaimStarts) -> tuple[command_pb2.Command, int]:
+    """Returns the command for a ClaimStarts message. Raises ProtocolViolation."""
+    try:
+        ops = claim_starts.checked_size(claims)
+    except InvalidField as error:
+        raise ProtocolViolation(error.message, field=error.field) from error
+    command = command_pb2.Command()
+    command.claim_starts.sessions.add(session=session, request=claims)
+    return command, ops
 
 
 def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, int]:

@@ -23,6 +23,7 @@ from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     caused_by_suspension,
+    claim_command,
     lease_message,
     release_command,
     renew_command,
@@ -40,7 +41,7 @@ from raftsched.model.errors import (
 from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
-from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened
+from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened, StartsClaimed
 from raftsched.v1 import worker_pb2
 from raftsched.v1.access_pb2 import Grant
 
@@ -193,8 +194,8 @@ class WorkerStream:
         # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
         # exchanges.
         self._known_settings: dict[bytes, int] | None = None
-        # Every renewal repeats this flag of the Hello, because a session from before level 6 has not stored it.
-        self._claims_starts = False
+        # Every renewal repeats these fields of the Hello, because a session from before level 6 has not stored them.
+        self._claims_starts, self._run_grace_ms = False, 0
         # The lease and the Ack that travel in fragments, if the worker uses those.
         self._uses_fragments = False
         self._download: Download | None = None
@@ -286,6 +287,7 @@ class WorkerStream:
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
         self._known_settings = {} if hello.uses_exchanges else None
         self._uses_fragments, self._claims_starts = hello.uses_fragments, hello.claims_starts
+        self._run_grace_ms = hello.run_grace_ms
         add = partial(
             self._core.rounds.planner.open,
             uses_exchanges=hello.uses_exchanges,
@@ -358,7 +360,7 @@ class WorkerStream:
         open_session = command_pb2.OpenSession(
             worker=hello.worker, queues=hello.queues, ttl_ms=self._settings.session_ttl_ms
         )
-        open_session.claims_starts = hello.claims_starts
+        open_session.claims_starts, open_session.run_grace_ms = hello.claims_starts, hello.run_grace_ms
         if self._grant is not None:
             open_session.namespace = self._grant.namespace
         async with self._hub.admission:
@@ -428,6 +430,8 @@ class WorkerStream:
             self._heartbeat(message.heartbeat)
         elif kind == "started":
             self._started(message.started)
+        elif kind == "claim_starts":
+            self._claim(message.claim_starts)
         elif kind == "release":
             self._submit_release(*release_command(message.release))
         elif kind == "cancel_answer":
@@ -474,6 +478,14 @@ class WorkerStream:
         watched = fail.failures if fail.wants_dead_letters else ()
         self._submit_results(notes + self._reports.fail_commands(fail), fail.sequence, watched)
         self._hub.failure_log.add(self.session, self.worker, fail.failures)
+
+    def _claim(self, claims: worker_pb2.ClaimStarts) -> None:
+        part = claim_command(self.session, claims)
+        if self._reports.allows_start_claims:
+            self._submit_results([part], claims.sequence)
+        else:
+            # The lease may come from a node that has applied the rise of the level, while this one has not.
+            self.send(worker_pb2.ServerMessage(confirm=worker_pb2.Confirm(sequence=claims.sequence, retry=True)))
 
     def _continue_upload(self, fragment: worker_pb2.Fragment) -> None:
         if self._upload is None:
@@ -581,7 +593,7 @@ class WorkerStream:
         *,
         is_uploaded: bool = False,
     ) -> None:
-        """Proposes the commands of one Ack or Fail message, and sends a single Confirm once all have a result.
+        """Proposes the commands of one Ack, Fail or ClaimStarts, and sends a single Confirm once all have a result.
 
         The Confirm also says which of the `watched` failures have become dead letters.
         """
@@ -593,6 +605,8 @@ class WorkerStream:
             waiting -= 1
             if isinstance(result, Acknowledged):
                 confirm.stale_execution_ids.extend(result.stale)
+            elif isinstance(result, StartsClaimed):
+                confirm.starts.extend(result.outcomes[0])
             elif isinstance(result, Rejected) and not _may_be_repeated(result.error):
                 self._refuse(self._refusal or result.error)
             else:
@@ -678,7 +692,8 @@ class WorkerStream:
             # sends another heartbeat, or stops its handlers before its session can expire.
 
         command = renew_command(self.session, heartbeat, self._settings.grant_timeout_ms)
-        command.renew.sessions[0].claims_starts = self._claims_starts
+        renewal = command.renew.sessions[0]
+        renewal.claims_starts, renewal.run_grace_ms = self._claims_starts, self._run_grace_ms
         self._submit(command, 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
@@ -706,6 +721,7 @@ class WorkerStream:
         batch = message.lease_batch
         batch.allows_large_results = self._reports.allows_large_results
         batch.keeps_long_output = self._reports.keeps_long_output
+        batch.allows_start_claims = self._reports.allows_start_claims
         batch.is_pooled = is_pooled
         now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.

@@ -183,6 +183,7 @@ HANDLER_HISTORY = 6  # The outcomes, waits and run times of each handler are sto
 AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a session stays open for such runs.
 FIFO_JOBS = 6  # Jobs can ask to start in the order in which they came due, across handlers.
 KEY_VALUES = 6  # Dedup keys have versions and large or final values, can be deleted, and can join sets.
+START_CLAIMS = 6  # A worker can claim starts on its stream, give its runs a grace time, and cancel by a report.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 

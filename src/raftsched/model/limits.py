@@ -64,6 +64,10 @@ PAUSED_QUEUES_MAX = 100_000
 PAUSE_AFTER_FAILURES_MAX = 10_000
 AT_MOST_ONCE_GRACE_DEFAULT_MS = HOUR_MS
 AT_MOST_ONCE_GRACE_MAX_MS = 7 * DAY_MS
+# The bounds of ClaimStarts and of its response; see worker.proto.
+START_CLAIMS_MAX = 100
+START_CLAIMS_AFTER_MAX = 1_000
+START_CLAIM_VALUE_MAX_BYTES = 256
 
 # This many ticks fit in one log entry below a megabyte, and cover about a year at one every five minutes.
 BACKFILL_MAX_TICKS = 100_000

@@ -18,7 +18,7 @@ from raftsched.state.commands.create_many import MAX_REQUESTS
 from raftsched.state.commands.joined_leases import apply_joined
 from raftsched.state.commands.table import Apply
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, KeysWritten, Renewed, Result
+from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, KeysWritten, Renewed, Result, StartsClaimed
 from raftsched.store.id_columns import unpack_ids
 from raftsched.store.keys import ID_BYTES
 
@@ -166,6 +166,9 @@ def divide(commands: Sequence[Command], result: Result) -> Sequence[Result]:
     if isinstance(result, CreatedEach):
         created = iter(result.results)
         return [CreatedEach([*islice(created, len(one.create_many.requests))]) for one in commands]
+    if isinstance(result, StartsClaimed):
+        outcomes = iter(result.outcomes)
+        return [StartsClaimed([*islice(outcomes, len(one.claim_starts.sessions))]) for one in commands]
     if isinstance(result, KeysChanged):
         changed = iter(result.results)
         completed = [[*islice(changed, len(one.change_keys.completions))] for one in commands]

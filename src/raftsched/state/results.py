@@ -294,6 +294,13 @@ class KeysWritten:
 
 
 @dataclass(frozen=True, slots=True)
+class StartsClaimed:
+    """The result of ClaimStarts: for each of its requests, the claims' outcomes, or none if they are deferred."""
+
+    outcomes: Sequence[Sequence[worker_pb2.StartOutcome]]
+
+
+@dataclass(frozen=True, slots=True)
 class Acknowledged:
     """The result of a worker's report (Ack, Fail, Started, Release). `stale` lists executions whose lease had ended."""
 
@@ -382,6 +389,7 @@ Result = (
     | KeyClaimed
     | KeysChanged
     | KeysWritten
+    | StartsClaimed
     | Reclaimed
     | Evicted
     | Acknowledged

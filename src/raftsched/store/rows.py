@@ -122,7 +122,7 @@ LEASE_HEAD = struct.Struct(">QHH")
 #   grace_ms u64 if the session is absent, then worker and queues, each: u16 length, utf-8
 SESSION = struct.Struct(">BQQQQQ")
 _SESSION_GRACE = struct.Struct(">Q")
-_SESSION_OPEN, _SESSION_DRAINING, _SESSION_CLAIMS_STARTS, _SESSION_ABSENT = 1, 2, 4, 8
+_SESSION_OPEN, _SESSION_DRAINING, _SESSION_CLAIMS_STARTS, _SESSION_ABSENT, _SESSION_RUN_GRACE = 1, 2, 4, 8, 16
 
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
@@ -466,8 +466,10 @@ class SessionRow:
     draining: bool = False
     # Whether the worker claims the starts of runs that start at most once. Never set below level 6.
     claims_starts: bool = False
-    # Not 0 exactly while the session is *absent*: it has expired, but stays open this much longer for such runs.
+    # Not 0 exactly while the session is *absent*: it has expired, but stays open this much longer for its runs.
     grace_ms: int = 0
+    # The grace time of its RUNNING executions whose jobs have none of their own. Never set below level 6.
+    run_grace_ms: int = 0
 
     @property
     def deadline_ms(self) -> int:
@@ -487,29 +489,35 @@ class SessionRow:
         # A fleet sends a thousand heartbeats a second, and `dataclasses.replace` takes twice as long.
         unchanged = self.ttl_ms, self.opened_ms, self.ended_ms, self.worker, self.queues
         heartbeat = max(self.heartbeat, heartbeat)
-        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, heartbeat, self.draining, self.claims_starts)
+        flags = self.draining, self.claims_starts
+        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, heartbeat, *flags, 0, self.run_grace_ms)
 
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":
         flags, expiry_ms, ttl_ms, opened_ms, ended_ms, heartbeat = SESSION.unpack_from(value)
         texts = []
-        at, grace_ms = SESSION.size, 0
+        at, grace_ms, run_grace_ms = SESSION.size, 0, 0
         if flags & _SESSION_ABSENT:
             at, (grace_ms,) = at + _SESSION_GRACE.size, _SESSION_GRACE.unpack_from(value, at)
+        if flags & _SESSION_RUN_GRACE:
+            at, (run_grace_ms,) = at + _SESSION_GRACE.size, _SESSION_GRACE.unpack_from(value, at)
         while at < len(value):
             (size,) = TEXT_LENGTH.unpack_from(value, at)
             texts.append(value[at + 2 : at + 2 + size].decode())
             at += 2 + size
         is_open, draining = bool(flags & _SESSION_OPEN), bool(flags & _SESSION_DRAINING)
         head = is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat, draining
-        return cls(*head, bool(flags & _SESSION_CLAIMS_STARTS), grace_ms)
+        return cls(*head, bool(flags & _SESSION_CLAIMS_STARTS), grace_ms, run_grace_ms)
 
     def pack(self) -> bytes:
         flags = self.open * _SESSION_OPEN | self.draining * _SESSION_DRAINING
         flags |= self.claims_starts * _SESSION_CLAIMS_STARTS | bool(self.grace_ms) * _SESSION_ABSENT
+        flags |= bool(self.run_grace_ms) * _SESSION_RUN_GRACE
         head = SESSION.pack(flags, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
         if self.grace_ms:
             head += _SESSION_GRACE.pack(self.grace_ms)
+        if self.run_grace_ms:
+            head += _SESSION_GRACE.pack(self.run_grace_ms)
         return head + pack_text(self.worker) + b"".join(map(pack_text, self.queues))
 
 

@@ -137,7 +137,7 @@ COMMENTS = {
     'raftsched.v1.Occurrence.execution': 'The newest execution for this time: the replay, if there was one.',
     'raftsched.v1.Occurrence.queued': "The occurrence waits in the job's overlap queue.",
     'raftsched.v1.CancelExecutionRequest.request_id': 'Works like PauseJobRequest.request_id, scoped to the execution.',
-    'raftsched.v1.CancelExecutionRequest.abandon': 'Stops waiting for the run of an absent worker that is known to be dead: the execution is cancelled at once, and frees its overlap policy, keys and limits. Refused for any other execution. Needs cluster level 6. Since 0.6.0.',
+    'raftsched.v1.CancelExecutionRequest.abandon': 'Stops waiting for the run of an absent worker that is known to be dead: the execution is cancelled at once, and frees its overlap policy, keys and limits. If the job lacks `at_most_once`, all such runs of that worker lose their leases instead, and are leased again. Refused for any other execution. Needs cluster level 6. Since 0.6.0.',
     'raftsched.v1.CancelExecutionResponse.execution': 'CANCELLED, or still RUNNING with cancel_requested.',
     'raftsched.v1.RetryExecutionRequest.request_id': 'Repeating the request with this id has no effect, even if the execution has failed again and waits for another retry.',
     'raftsched.v1.RetryExecutionResponse.execution': 'The execution is PENDING, unless a worker has already leased it.',

@@ -47,7 +47,7 @@ CANCEL_REASON_LEASE_LOST: CancelReason
 CANCEL_REASON_REPLACED: CancelReason
 
 class WorkerMessage(_message.Message):
-    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange", "fragment", "fragment_receipt", "output_chunk")
+    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange", "fragment", "fragment_receipt", "output_chunk", "claim_starts")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     STARTED_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +62,7 @@ class WorkerMessage(_message.Message):
     FRAGMENT_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_CHUNK_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_STARTS_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     credit: Credit
     started: Started
@@ -76,7 +77,8 @@ class WorkerMessage(_message.Message):
     fragment: Fragment
     fragment_receipt: FragmentReceipt
     output_chunk: OutputChunk
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ..., output_chunk: _Optional[_Union[OutputChunk, _Mapping]] = ...) -> None: ...
+    claim_starts: ClaimStarts
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ..., output_chunk: _Optional[_Union[OutputChunk, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ...) -> None: ...
 
 class ServerMessage(_message.Message):
     __slots__ = ("welcome", "lease_batch", "confirm", "renewed", "cancel_execution", "drain", "session_lost", "exchange", "fragment", "fragment_receipt", "output_request")
@@ -135,7 +137,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output", "run_grace_ms")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +150,7 @@ class Hello(_message.Message):
     SLOT_POOL_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     SERVES_OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -160,7 +163,8 @@ class Hello(_message.Message):
     slot_pool: SlotPool
     claims_starts: bool
     serves_output: bool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ...) -> None: ...
+    run_grace_ms: int
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ..., run_grace_ms: _Optional[int] = ...) -> None: ...
 
 class SlotPool(_message.Message):
     __slots__ = ("handlers", "slots")
@@ -207,7 +211,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ..., slots: _Optional[int] = ..., pool_total: _Optional[int] = ..., pool_prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output", "allows_start_claims")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -241,6 +245,7 @@ class LeaseBatch(_message.Message):
     ALLOWS_LARGE_RESULTS_FIELD_NUMBER: _ClassVar[int]
     IS_POOLED_FIELD_NUMBER: _ClassVar[int]
     KEEPS_LONG_OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_START_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -260,7 +265,8 @@ class LeaseBatch(_message.Message):
     allows_large_results: bool
     is_pooled: bool
     keeps_long_output: bool
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ...) -> None: ...
+    allows_start_claims: bool
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ..., allows_start_claims: bool = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")
@@ -342,6 +348,38 @@ class Started(_message.Message):
     started_ms: int
     def __init__(self, leases: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ..., started_ms: _Optional[int] = ...) -> None: ...
 
+class ClaimStarts(_message.Message):
+    __slots__ = ("sequence", "claims", "after")
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    claims: _containers.RepeatedCompositeFieldContainer[StartClaim]
+    after: _containers.RepeatedCompositeFieldContainer[LeasedExecutions]
+    def __init__(self, sequence: _Optional[int] = ..., claims: _Optional[_Iterable[_Union[StartClaim, _Mapping]]] = ..., after: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
+
+class StartClaim(_message.Message):
+    __slots__ = ("token", "execution_id", "key", "read_key")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    READ_KEY_FIELD_NUMBER: _ClassVar[int]
+    token: int
+    execution_id: int
+    key: str
+    read_key: str
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., key: _Optional[str] = ..., read_key: _Optional[str] = ...) -> None: ...
+
+class StartOutcome(_message.Message):
+    __slots__ = ("is_granted", "had_begun", "value")
+    IS_GRANTED_FIELD_NUMBER: _ClassVar[int]
+    HAD_BEGUN_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    is_granted: bool
+    had_begun: bool
+    value: bytes
+    def __init__(self, is_granted: bool = ..., had_begun: bool = ..., value: _Optional[bytes] = ...) -> None: ...
+
 class Heartbeat(_message.Message):
     __slots__ = ("sequence", "held_tokens", "draining")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -397,7 +435,7 @@ class Fail(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[Failure, _Mapping]]] = ..., notes: _Optional[_Iterable[_Union[Note, _Mapping]]] = ..., wants_dead_letters: bool = ...) -> None: ...
 
 class Failure(_message.Message):
-    __slots__ = ("token", "execution_id", "started_ms", "ended_ms", "error", "permanent", "error_class", "retry_after_ms", "snooze", "error_bases", "still_runs")
+    __slots__ = ("token", "execution_id", "started_ms", "ended_ms", "error", "permanent", "error_class", "retry_after_ms", "snooze", "error_bases", "still_runs", "cancels")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -409,6 +447,7 @@ class Failure(_message.Message):
     SNOOZE_FIELD_NUMBER: _ClassVar[int]
     ERROR_BASES_FIELD_NUMBER: _ClassVar[int]
     STILL_RUNS_FIELD_NUMBER: _ClassVar[int]
+    CANCELS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_id: int
     started_ms: int
@@ -420,7 +459,8 @@ class Failure(_message.Message):
     snooze: bool
     error_bases: _containers.RepeatedScalarFieldContainer[str]
     still_runs: bool
-    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ..., still_runs: bool = ...) -> None: ...
+    cancels: bool
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ..., still_runs: bool = ..., cancels: bool = ...) -> None: ...
 
 class Note(_message.Message):
     __slots__ = ("token", "execution_id", "output", "progress", "output_head", "omitted_bytes", "output_kind")
@@ -485,16 +525,18 @@ class ProgressReport(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., total: _Optional[float] = ..., message: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class Confirm(_message.Message):
-    __slots__ = ("sequence", "stale_execution_ids", "retry", "dead_letters")
+    __slots__ = ("sequence", "stale_execution_ids", "retry", "dead_letters", "starts")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     STALE_EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    STARTS_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     stale_execution_ids: _containers.RepeatedScalarFieldContainer[int]
     retry: bool
     dead_letters: _containers.RepeatedCompositeFieldContainer[LeasedExecutions]
-    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ..., dead_letters: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
+    starts: _containers.RepeatedCompositeFieldContainer[StartOutcome]
+    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ..., dead_letters: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ..., starts: _Optional[_Iterable[_Union[StartOutcome, _Mapping]]] = ...) -> None: ...
 
 class CancelExecution(_message.Message):
     __slots__ = ("execution_id", "token", "question", "reason", "awaits_stop")

@@ -88,6 +88,14 @@ class Shop:
                     return child
         return None
 
+    def silence(self, worker: Process) -> psutil.Process:
+        """Suspends the worker's helper until its session has expired, as in a partition, and returns the helper."""
+        helper = self.helper_of(worker)
+        assert helper is not None
+        helper.suspend()
+        until(lambda: all(one.absent_since for one in self.client.status().workers if one.name == worker.name))
+        return helper
+
     def kill(self, worker: Process, *, with_helper: bool) -> None:
         """Kills the worker's process group. With its helper, that is like the loss of its machine."""
         helper = self.helper_of(worker)

@@ -98,6 +98,21 @@ def hold_late(self: Task, name: str) -> list[object]:
     return [_hold(name), self.request.delivery_info["redelivered"]]
 
 
+class _Direct(Task):
+    """Passes its messages to the pool itself, and acknowledges them late, as celery-batches does."""
+
+    def Strategy(self, _task: Task, _app: Celery, consumer: Any) -> Any:
+        def receive(message: Any, _body: object, *_rest: object) -> None:
+            consumer.pool.apply_async(_hold, message.payload[0], callback=lambda _name: message.ack())
+
+        return receive
+
+
+@shared_task(name="shop.hold_directly", base=_Direct)
+def hold_directly(name: str) -> str:
+    return _hold(name)
+
+
 @shared_task(name="shop.charge", throws=(KeyError,))
 def charge(name: str, error: str = "declined") -> str:
     if not (_start(name) / name).exists():

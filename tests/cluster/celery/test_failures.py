@@ -1,6 +1,8 @@
 """Celery's best-known failures do not occur. The numbers are those of issues in celery/celery."""
 
 import itertools
+import os
+import signal
 import time
 
 import pytest
@@ -157,8 +159,9 @@ def test_an_outage_of_15_s_restarts_no_task_with_default_settings(new_shop: NewS
         assert (shop.starts, shop.dead_letters()) == ({"late": 1, "early": 1}, {})
 
 
-def test_a_task_outlives_its_lease_and_its_helper(shop: Shop) -> None:
-    """The job comes back to the worker that still runs it, as after a partition."""
+def test_a_task_outlives_its_lease_and_its_helper(new_shop: NewShop, node: Cluster) -> None:
+    """After the grace time, the job comes back to the worker that still runs it."""
+    shop = new_shop(node, {"visibility_timeout": 1})
     worker = shop.start_worker("--pool=threads", "--concurrency=3")
     results = [shop.send("hold", "running"), shop.send("hold", "finishing")]
     shop.wait_started("running", "finishing")
@@ -175,6 +178,37 @@ def test_a_task_outlives_its_lease_and_its_helper(shop: Shop) -> None:
     assert shop.starts == {"running": 1, "finishing": 1}
 
 
+def test_neither_silence_nor_the_helpers_death_costs_a_running_task(shop: Shop) -> None:
+    """No result is stored, so an outcome that did not reach the cluster would show as a dead letter or a new start."""
+    worker = shop.start_worker("--pool=threads", "--concurrency=4")
+    calls = {"silent": "hold", "late": "hold_late", "orphaned": "hold", "last": "hold"}
+    results = {name: shop.send(task, name, ignore_result=True) for name, task in calls.items()}
+    shop.wait_started(*calls)
+    helper = shop.silence(worker)
+    shop.release("silent")
+    helper.resume()
+    shop.wait_state(results["silent"].id, JobState.SUCCEEDED)
+
+    helper.suspend()
+    shop.release("orphaned")
+    until(lambda: f"{results['orphaned'].id}] succeeded" in worker.tail())
+    helper.kill()
+    shop.wait_state(results["orphaned"].id, JobState.SUCCEEDED)
+    assert shop.get(shop.send("add", 1, 2)) == 3
+
+    # During a warm shutdown, the worker notices its helper's death only at the end.
+    os.kill(worker.pid, signal.SIGTERM)
+    until(lambda: "Warm shutdown" in worker.tail())
+    second = shop.helper_of(worker)
+    assert second is not None
+    second.kill()
+    shop.release("late", "last")
+    until(lambda: not worker.alive)
+    assert shop.starts == dict.fromkeys(calls, 1)
+    executions = shop.client.find_executions(linearizable=True)
+    assert {(one.state, one.lost_leases) for one in executions} == {(ExecutionState.SUCCEEDED, 0)}
+
+
 @pytest.mark.soak
 def test_a_task_that_always_kills_its_process_ends_its_chord(shop: Shop) -> None:
     shop.start_worker()
@@ -189,7 +223,7 @@ def test_a_frozen_worker_keeps_no_task_from_the_others(shop: Shop) -> None:
     frozen.freeze()
     names = [f"task-{number}" for number in range(4)]
     results = [shop.send("note", name) for name in names]
-    until(lambda: list(shop.client.find_executions(state=ExecutionState.RUNNING)), "its helper has leased a task")
+    until(lambda: list(shop.client.find_executions(state=ExecutionState.LEASED)), "its helper has leased a task")
     other = shop.start_worker("--pool=solo")
     assert [shop.get(result) for result in results] == names
     assert other.terminate() == 0

@@ -16,8 +16,9 @@ from tests.soak import seeds
 from tests.waiting import until
 
 POOLS = ("prefork", "threads", "gevent", "solo")
-FAULTS = ("worker", "machine", "leader", "stop")
+FAULTS = ("worker", "machine", "leader", "stop", "silence")
 TASKS_PER_FAULT = 40
+SLOTS = 2
 
 
 class Mix:
@@ -51,9 +52,10 @@ class Mix:
             app.control.revoke(call.id)
         call.apply_async(countdown=self._choices.choice((None, None, 0.3)))
 
-    def check(self) -> None:
+    def check(self, kills: int) -> None:
         starts, dead = self._shop.starts, self._shop.dead_letters()
         assert set(dead.values()) <= {"billiard.exceptions.WorkerLostError"}
+        assert len(dead) + sum(starts[name] - 1 for name in self.late - self.revoked) <= SLOTS * kills
         for name, result in self.results.items():
             if name in self.revoked:
                 assert (starts[name], result.state) == (0, states.REVOKED), name
@@ -79,7 +81,8 @@ def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, clus
         return shop.start_worker(f"--pool={choices.choice(POOLS)}")
 
     worker = start_worker()
-    for fault in choices.sample(FAULTS, len(FAULTS)) * (3 if seed else 1):
+    faults = choices.sample(FAULTS, len(FAULTS)) * (3 if seed else 1)
+    for fault in faults:
         started = shop.starts.total()
         for _ in range(TASKS_PER_FAULT):
             mix.send_one()
@@ -90,6 +93,9 @@ def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, clus
             leader.start()
             cluster.wait_serving()
             continue
+        if fault == "silence":
+            shop.silence(worker).resume()
+            continue
         if fault == "stop":
             psutil.Process(worker.pid).terminate()
             until(lambda: not worker.alive)  # noqa: B023
@@ -97,4 +103,4 @@ def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, clus
             shop.kill(worker, with_helper=fault == "machine")
         worker = start_worker()
     shop.wait_idle()
-    mix.check()
+    mix.check(kills=faults.count("worker") + faults.count("machine"))

@@ -71,7 +71,7 @@ def test_a_worker_leases_no_more_slow_tasks_than_it_has_slots(shop: Shop) -> Non
     assert (shop.starts, shop.dead_letters()) == (dict.fromkeys(names, 1), {})
 
 
-def test_a_solo_worker_claims_nothing_ahead_and_a_custom_consumer_takes_no_slot(
+def test_a_solo_worker_keeps_nothing_ahead_and_a_custom_consumer_takes_no_slot(
     new_shop: NewShop, node: Cluster
 ) -> None:
     shop = new_shop(node, has_custom_consumer=True)
@@ -85,7 +85,7 @@ def test_a_solo_worker_claims_nothing_ahead_and_a_custom_consumer_takes_no_slot(
         names = [f"task-{number}" for number in range(100)]
         for name in names:
             shop.send("hold", name, ignore_result=True)
-        # Only one task is slow. Any other pool would have claimed the next ones by its start.
+        # Only one task is slow. The next ones are leased ahead, and must go back while it blocks the worker.
         slow = names[80]
         shop.release(*set(names) - {slow})
         shop.client.resume_queue(queue)
@@ -95,6 +95,22 @@ def test_a_solo_worker_claims_nothing_ahead_and_a_custom_consumer_takes_no_slot(
         producer.publish("last", exchange="", routing_key="plain", serializer="json")
     shop.wait_idle()
     assert (shop.starts, shop.dead_letters()) == (dict.fromkeys([*bodies, *names, "last"], 1), {})
+
+
+def test_an_autoscaler_grows_for_countdowns_and_a_strategys_batch_ends_in_a_warm_shutdown(shop: Shop) -> None:
+    worker = shop.start_worker("--autoscale=3,1")
+    for name in "ab":
+        shop.send("hold", name, countdown=0.1)
+    shop.wait_started("a", "b")
+    shop.release("a", "b")
+    last = shop.send("hold_directly", "last")
+    shop.wait_started("last")
+    until(lambda: list(shop.client.find_executions(text=last.id, state=ExecutionState.RUNNING)))
+    os.kill(worker.pid, signal.SIGTERM)
+    until(lambda: "Warm shutdown" in worker.tail())
+    shop.release("last")
+    until(lambda: not worker.alive)
+    assert [job.state for job in shop.jobs(last.id)] == [JobState.SUCCEEDED]
 
 
 def test_terminate_and_a_cold_shutdown_end_running_tasks(shop: Shop) -> None:

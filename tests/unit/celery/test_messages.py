@@ -1,4 +1,4 @@
-"""A message survives its payload, a revoke applies to the right messages, and claims stay close to their starts."""
+"""A message survives its payload, and a revoke applies to the right messages."""
 
 import json
 from datetime import UTC, datetime
@@ -8,7 +8,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.celery import messages, revokes
-from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.protocol import Frames, frame
 
 VALUES = st.recursive(st.none() | st.integers() | st.text(), lambda inner: st.lists(inner, max_size=3), max_leaves=5)
@@ -64,22 +63,6 @@ def test_a_revoked_id_can_be_used_again_after_three_hours(sent_hours_later: floa
     ((key, value),) = revokes.keys_of(["4711"]).items()
     message = message_of(b"") | {"properties": {revokes.SENT_PROPERTY: int(value) + sent_hours_later * 3_600}}
     assert (key, revokes.applies(value, message)) == (revokes.key_of("4711"), applies)
-
-
-@pytest.mark.parametrize(
-    ("per_s", "claim_s", "ahead"), [(1_000, 0.005, 16), (1_000, 0.02, 32), (50, 0.005, 2), (10, 0.005, 0)]
-)
-def test_only_quick_tasks_are_claimed_ahead(per_s: int, claim_s: float, ahead: int) -> None:
-    now_s = 0.0
-    lookahead = Lookahead(lambda: now_s)
-    for number in range(5 * per_s):
-        assert number > 2 or lookahead.ahead(slots=2) == 0
-        now_s = number / per_s
-        lookahead.claimed(claim_s)
-        lookahead.finished()
-    assert lookahead.ahead(slots=2) == ahead
-    now_s += 0.3
-    assert lookahead.ahead(slots=2) == 0
 
 
 @given(st.lists(st.tuples(st.text(), st.binary())), st.integers(1, 100))

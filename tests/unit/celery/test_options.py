@@ -30,8 +30,16 @@ def test_a_url_without_nodes_takes_those_of_the_environment(monkeypatch: pytest.
 
 
 def test_options_that_tuned_the_former_broker_may_stay() -> None:
-    former = {"visibility_timeout": 18_000, "socket_timeout": 5, "max_retries": 3, "confirm_publish": True}
+    former = {"unacked_key": "unacked", "socket_timeout": 5, "max_retries": 3, "confirm_publish": True}
     assert read_options(URL, former, False) == Options(("a:7100", "b:7100"))
+
+
+@pytest.mark.parametrize(
+    ("given", "grace_s"),
+    [(None, 3_600), (18_000, 18_000), ("90", 90), (0, 1), (float("inf"), 604_800), ("long", 3_600), ([], 3_600)],
+)
+def test_the_visibility_timeout_is_clamped_and_never_refused(given: object, grace_s: int) -> None:
+    assert read_options(URL, {"visibility_timeout": given}, False).visibility_timeout == grace_s
 
 
 def test_unknown_options_and_an_empty_prefix_are_ignored() -> None:

@@ -72,11 +72,13 @@ def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Expl
     duration = rough_duration(ctx.now_ms - (row.started_ms or row.leased_ms))
     summary = f"{subject} has been {state} the worker {record.worker} for {duration}, in attempt {row.attempt}"
     if (session := ctx.machine.sessions.get(row.session)) is not None and session.grace_ms:
-        until_ms = session.expiry_ms + ctx.profile(row.profile).at_most_once_grace_ms
+        own_grace_ms = ctx.profile(row.profile).at_most_once_grace_ms
+        until_ms = session.expiry_ms + (own_grace_ms or session.run_grace_ms)
+        fate = "becomes a dead letter" if own_grace_ms else "goes to another worker"
         return make_explanation(
             "WORKER_ABSENT",
             f"{summary}, but that worker has been silent since {ctx.at(session.renewed_ms)}",
-            f"the run becomes a dead letter on {ctx.ahead(until_ms)}; if the worker is dead, abandon the run sooner",
+            f"the run {fate} on {ctx.ahead(until_ms)}; if the worker is dead, abandon the run sooner",
             f"execution abandon {record.id}",
             until_ms=until_ms,
         )

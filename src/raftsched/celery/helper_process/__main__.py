@@ -12,11 +12,13 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from raftsched.celery.beat.ticks import DeclaringWorker, Ticks
+from raftsched.celery.beat.ticks import Ticks
 from raftsched.celery.helper_process.leases import Leases
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.relay import Relay
+from raftsched.celery.helper_process.worker import HelperWorker
 from raftsched.celery.options import Options
+from raftsched.celery.protocol import Setup
 from raftsched.client import Client, RaftschedError, TlsFiles
 from raftsched.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 
@@ -52,18 +54,9 @@ async def serve(connection: socket.socket, worker_pid: int) -> None:
         await parent.close()
 
 
-async def _serve_configured(parent: Parent, options: Options, name: str) -> None:
+async def _serve_configured(parent: Parent, options: Options, setup: Setup) -> None:
     credentials = None if options.tls_files is None else TlsFiles(*options.tls_files)
-    worker = DeclaringWorker(
-        options.addresses,
-        name=name,
-        namespace=options.namespace,
-        credentials=credentials,
-        token=options.token,
-        keep_output=False,
-        stop_on_lapse=False,
-        grace=1.0,
-    )
+    worker = HelperWorker(options, setup, credentials)
     async with Client(
         options.addresses, options.namespace, timeout_s=_CALL_TIMEOUT_S, credentials=credentials, token=options.token
     ) as client:
@@ -73,13 +66,13 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
         try:
             awaited: list[asyncio.Future[Any]] = [parent.ended, *duties]
             while parent.is_alive():
-                parent.tick()
+                parent.tick(leases.tokens())
                 leases.take_back_unread()
                 await asyncio.wait(awaited, timeout=_TICK_S, return_when=asyncio.FIRST_COMPLETED)
                 for duty in duties:
                     if duty.done():
                         duty.result()
-            leases.stop()
+            await leases.stop()
             relay.stop()
             ticks.stop()
             await asyncio.gather(*duties)

@@ -6,54 +6,75 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from raftsched.celery.helper_process.parent import Parent
+from raftsched.celery.helper_process.worker import HelperWorker
 from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, RETURNED, WORKER_LOST_CLASS, End, Lease, Outcome
-from raftsched.client import Client, Context, RaftschedError, StopReason, Worker
-from raftsched.client.errors import ExecutionFinished, LeaseOver, Unavailable
+from raftsched.client import Client, Context, RaftschedError, StopReason
+from raftsched.client.errors import ExecutionFinished, Unavailable
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
+from raftsched.client.worker.leases import HeldLeaseBlock
+from raftsched.client.worker.session import Session
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.v1.worker_pb2 import JobKind, LeaseBatch, Welcome
 
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
 _RETRY_PAUSE_S = 0.2
+_RESUME_TIMEOUT_S = 5.0
 _POSTPONED_MS = 2_000
 _WORKER_DIED = Outcome(End.RETRIED, f"{WORKER_LOST_CLASS}: the Celery worker has died", (WORKER_LOST_CLASS,))
+# The handler of the leases that were taken over from an earlier helper, whose jobs only the Celery worker knows.
+_RESUMED = "celery.resumed"
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Held:
-    context: Context
+    # The handler's context. Only a resumed lease lacks it, until its handler is called.
+    context: asyncio.Future[Context] = field(default_factory=asyncio.Future)
     # The Celery worker's outcome.
-    outcome: asyncio.Future[Outcome]
+    outcome: asyncio.Future[Outcome] = field(default_factory=asyncio.Future)
     # When the job was sent to the worker; infinite once the worker has read it.
-    unread_since_s: float
-    # Set by the worker's `claim`. The result says whether this lease has got the claim.
+    unread_since_s: float = math.inf
+    # Set by the worker's `claim`. The result says whether this lease has stored the start record.
     claim: asyncio.Task[bool] | None = None
+    # Set by a `start` without a claim. It only makes the execution RUNNING.
+    notice: asyncio.Task[None] | None = None
     # Whether the worker has passed the task to its pool.
     has_started: bool = False
+    # Set when the handler has ended, so that the SDK has the outcome.
+    is_over: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Leases:
     """The leased jobs of one Celery worker. Only the event loop uses it.
 
-    Invariant: a lease is in `_held` exactly while its handler, `_carry`, runs.
+    Invariant: a lease is in `_held` exactly while its handler, `_carry`, runs or is in `_resuming`.
+
+    Invariant: a claim is made only once the SDK has the outcomes of all tasks that have ended before it was asked for.
+    The SDK then sees to it that the cluster does not store the claim without them (client/worker/own_starts.py).
     """
 
-    def __init__(self, parent: Parent, worker: Worker, client: Client) -> None:
+    def __init__(self, parent: Parent, worker: HelperWorker, client: Client) -> None:
         self._parent = parent
         self._worker = worker
         self._client = client
         self._held: dict[Lease, _Held] = {}
+        # Those that were claimed or started and have an outcome, and the resumed ones whose handlers are yet to come.
+        self._ending: set[_Held] = set()
+        self._resuming: set[_Held] = set()
+        # The session that the Celery worker knows.
+        self._announced: Session | None = None
         self._task_handlers: set[str] = set()
         # Set when the Celery worker first names a queue, or ends. A session needs a queue.
         self._may_begin = asyncio.Event()
         self._is_stopping = False
-        # What the Celery worker has asked for. The session has 0 instead while that worker does not read.
+        # What the Celery worker has asked for. The session's concurrency is 0 instead while that worker does not read.
+        self._queues: tuple[str, ...] = ()
         self._concurrency = 0
         worker.fallback(self._carry)
 
@@ -62,8 +83,10 @@ class Leases:
         if not self._is_stopping:
             await self._worker.serve()
 
-    def stop(self) -> None:
+    async def stop(self) -> None:
         """Gives up all leases, since the Celery worker has ended."""
+        if self._resuming:
+            await asyncio.wait([held.context for held in self._resuming], timeout=_RESUME_TIMEOUT_S)
         self._is_stopping = True
         self._may_begin.set()
         self._worker.stop()
@@ -71,20 +94,42 @@ class Leases:
         for lease, held in self._held.items():
             self.on_end(lease, _WORKER_DIED if has_died and held.has_started else RETURNED)
 
+    def tokens(self) -> set[int]:
+        """Returns the fencing tokens under which an outcome may be unconfirmed."""
+        session = self._worker.session
+        return {token for _, token in self._held}.union(session.tokens() if session else ())
+
     def on_tasks(self, handlers: set[str]) -> None:
         self._task_handlers = handlers
 
+    def on_resume(self, welcome: bytes, queues: tuple[str, ...], leases: list[Lease]) -> None:
+        kinds = [JobKind(namespace=self._worker.namespace, handler=_RESUMED)]
+        batches = [
+            LeaseBatch(token=token, execution_ids=[execution], job_ids=[0], scheduled_for_ms=[0], kinds=kinds)
+            for execution, token in leases
+        ]
+        self._held = {lease: _Held() for lease in leases}
+        self._resuming = set(self._held.values())
+        self._worker.resumed = Welcome.FromString(welcome), batches
+        self._worker.reconfigure(queues=queues, concurrency=len(leases))
+        self._may_begin.set()
+
     def on_serve(self, queues: tuple[str, ...], concurrency: int) -> None:
-        self._concurrency = concurrency if queues else 0
-        self._worker.reconfigure(queues=queues or None, concurrency=self._concurrency)
+        self._queues, self._concurrency = queues, concurrency if queues else 0
+        self._reconfigure()
         if queues:
             self._may_begin.set()
             return
         # A worker that is shutting down does not read the jobs that were on their way to it.
         for lease, held in self._held.items():
-            if held.claim is None and not held.has_started:
+            if held.claim is None and not held.has_started and not held.outcome.done():
                 self._parent.call("lost", lease)
                 self.on_end(lease, RETURNED)
+
+    def _reconfigure(self) -> None:
+        """A change could release the resumed leases whose handlers have not been called yet, so it waits for them."""
+        if not self._resuming:
+            self._worker.reconfigure(queues=self._queues or None, concurrency=self._concurrency)
 
     def take_back_unread(self) -> None:
         """Returns the jobs that a blocked Celery worker has not read, and stops leasing. Call it periodically."""
@@ -97,69 +142,92 @@ class Leases:
         for held in filter(None, map(self._held.get, leases)):
             held.unread_since_s = math.inf
         if self._worker.concurrency != self._concurrency:
-            self._worker.reconfigure(concurrency=self._concurrency)
+            self._reconfigure()
 
-    def on_claim(self, lease: Lease, revoke_key: str) -> None:
-        if (held := self._held.get(lease)) is not None:
-            held.claim = asyncio.create_task(self._claim(lease, held, revoke_key))
+    def on_claim(self, lease: Lease, key: str, revoke_key: str) -> None:
+        if (held := self._held.get(lease)) is not None and not held.outcome.done():
+            held.claim = asyncio.create_task(self._claim(lease, held, key, revoke_key, list(self._ending)))
 
     def on_start(self, lease: Lease, has_started: bool) -> None:
         if (held := self._held.get(lease)) is not None:
             held.has_started = has_started
+            if has_started and held.claim is None and held.notice is None:
+                held.notice = asyncio.create_task(_notify(held))
 
     def on_end(self, lease: Lease, outcome: Outcome) -> None:
         if (held := self._held.get(lease)) is not None and not held.outcome.done():
             held.outcome.set_result(outcome)
+            if held.claim is not None or held.has_started:
+                self._ending.add(held)
 
-    async def _claim(self, lease: Lease, held: _Held, revoke_key: str) -> bool:
-        context = held.context
-        # A claim cannot be undone. So a lease that returns a claimed task unstarted names a fresh key in its progress.
-        key = "" if (progress := context.last_progress) is None else str(progress.value)
+    async def _claim(self, lease: Lease, held: _Held, key: str, revoke_key: str, earlier: list[_Held]) -> bool:
+        for one in earlier:
+            await one.is_over.wait()
+        context, refusal = await asyncio.shield(held.context), RETURNED
         try:
-            is_first, revoke = await asyncio.gather(
-                context.claim_start_async(key), _patiently(lambda: context.get_key_async(revoke_key))
-            )
+            claimed = await _session_of(context).own_starts.claim(context, key, revoke_key)
         except RaftschedError as error:
-            if not isinstance(error, LeaseOver):
-                logger.error("the execution %d cannot start: %s", lease[0], error)
-            self._parent.call("lost", lease)
-            self.on_end(lease, Outcome(End.RETRIED, f"the start could not be recorded: {error}"))
-            return False
-        self._parent.call("claimed", lease, is_first, revoke)
-        return is_first
+            logger.error("the execution %d cannot start: %s", lease[0], error)
+            refusal = Outcome(End.RETRIED, f"the start could not be recorded: {error}")
+        else:
+            if claimed.is_granted:
+                revoke = claimed.value if claimed.HasField("value") else None
+                self._parent.call("claimed", lease, not claimed.had_begun, revoke)
+                return not claimed.had_begun
+        self._parent.call("lost", lease)
+        self.on_end(lease, refusal)
+        return False
 
     async def _carry(self, context: Context, payload: bytes) -> str | None:
+        lease = (context.execution_id, context.token)
+        if (held := self._held.get(lease)) is not None:
+            self._resuming.remove(held)
+            self._reconfigure()
+        else:
+            await self._worker.update_record()
+            self._held[lease] = held = self._pass_on(lease, context, payload)
+        held.context.set_result(context)
+        try:
+            return await self._report(context, held, await self._outcome(lease, context, held))
+        finally:
+            del self._held[lease]
+            self._ending.discard(held)
+            held.is_over.set()
+            for task in filter(None, (held.claim, held.notice)):
+                task.cancel()
+
+    def _pass_on(self, lease: Lease, context: Context, payload: bytes) -> _Held:
         # An edit of a Celery message may have changed its content type.
         if context.handler not in self._task_handlers and not context.content_type.startswith(CONTENT_TYPE):
             # The cluster then offers this handler's jobs only to other workers, so native tasks can share the queue.
             raise ReportedFailure(Report("a Celery worker cannot run this job", classes=(HANDLER_MISSING_CLASS,)))
-        lease, sent_s = (context.execution_id, context.token), time.monotonic()
-        held = self._held[lease] = _Held(context, asyncio.get_running_loop().create_future(), sent_s)
-        try:
-            if self._is_stopping:
-                self.on_end(lease, RETURNED)
-            else:
-                attempts_left = context.max_attempts - context.attempt
-                self._parent.call("leased", lease, context.queue, payload, context.scheduled_for, attempts_left, sent_s)
-            return await self._report(held, await self._outcome(lease, held))
-        finally:
-            del self._held[lease]
-            if held.claim is not None:
-                held.claim.cancel()
+        held = _Held(unread_since_s=time.monotonic())
+        if self._is_stopping:
+            held.outcome.set_result(RETURNED)
+            return held
+        if (session := _session_of(context)) is not self._announced:
+            self._announced = session
+            self._parent.call("session", session.welcome.SerializeToString())
+        # A claim cannot be undone. So a lease that returns a claimed task unstarted names a fresh key in its progress.
+        key = "" if (progress := context.last_progress) is None else str(progress.value)
+        details = (context.scheduled_for, context.max_attempts - context.attempt, key, held.unread_since_s)
+        self._parent.call("leased", lease, context.queue, payload, *details)
+        session.own_starts.expect()
+        return held
 
-    async def _outcome(self, lease: Lease, held: _Held) -> Outcome:
+    async def _outcome(self, lease: Lease, context: Context, held: _Held) -> Outcome:
         while True:
             try:
                 return await asyncio.shield(held.outcome)
             except asyncio.CancelledError:
-                if held.context.stop_reason is not StopReason.CANCELLED or self._is_stopping:
+                if context.stop_reason is not StopReason.CANCELLED or self._is_stopping:
                     self._parent.call("lost", lease)
                     raise
                 self._parent.call("cancelled", lease)
 
-    async def _report(self, held: _Held, outcome: Outcome) -> str | None:
+    async def _report(self, context: Context, held: _Held, outcome: Outcome) -> str | None:
         """Ends the handler in the way that the outcome asks for."""
-        context, text = held.context, truncate(outcome.text)
+        text = truncate(outcome.text)
         if outcome.end is End.SUCCEEDED:
             return text or None
         if outcome.end is End.DEAD_LETTER:
@@ -167,8 +235,9 @@ class Leases:
         if outcome.end is End.CANCELLED:
             if context.stop_reason is not None:
                 raise ReportedFailure(Report("the task was stopped, because its job was cancelled", permanent=True))
-            await self._cancel(context)
-            raise ReportedFailure(Report("the task was revoked, or has expired", permanent=True))
+            if not (cancels := context.location[0].batch.allows_start_claims):
+                await self._cancel(context)
+            raise ReportedFailure(Report("the task was revoked, or has expired", permanent=True, cancels=cancels))
         if held.claim is not None and not held.has_started and await held.claim:
             context.progress(str(context.token), message="returned before it had started")
         if outcome.end is End.RETRIED:
@@ -178,13 +247,26 @@ class Leases:
         raise ReportedFailure(Report("the Celery worker has returned the task", retry_after_ms=1, snooze=True))
 
     async def _cancel(self, context: Context) -> None:
-        """Cancels the handler's own execution. That may interrupt this very call, which has then succeeded."""
+        """Cancels the handler's own execution below level 6. That may interrupt this call, which has then succeeded."""
         try:
             with contextlib.suppress(ExecutionFinished):
                 await _patiently(lambda: self._client.cancel_execution(context.execution_id))
         except asyncio.CancelledError:
             if context.stop_reason is not StopReason.CANCELLED:
                 raise
+
+
+def _session_of(context: Context) -> Session:
+    block, _ = context.location
+    assert isinstance(block, HeldLeaseBlock)
+    assert isinstance(block.session, Session)
+    return block.session
+
+
+async def _notify(held: _Held) -> None:
+    """Brings a run that has started without a claim under the grace time."""
+    context = await asyncio.shield(held.context)
+    await _session_of(context).own_starts.claim(context, None)
 
 
 async def _patiently(call: Callable[[], Awaitable[T]]) -> T:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Self
 
 from raftsched.celery.options import Options
-from raftsched.celery.protocol import Call, Frames, frame
+from raftsched.celery.protocol import Call, Frames, Setup, frame
 
 _FLUSH_TIMEOUT_S = 1.0
 
@@ -25,7 +25,7 @@ class Parent(asyncio.Protocol):
         # The calls that have arrived before `dispatch_to`, and the methods that get them from then on.
         self._early: deque[Call] = deque()
         self._methods: dict[str, Callable[..., None]] = {}
-        self._configured: asyncio.Future[tuple[Options, str] | None] = self._loop.create_future()
+        self._configured: asyncio.Future[tuple[Options, Setup] | None] = self._loop.create_future()
         # Done once the worker has called `close`, or has died. The result says whether it has called `close`.
         self.ended: asyncio.Future[bool] = self._loop.create_future()
         self._is_orphan = False
@@ -39,7 +39,7 @@ class Parent(asyncio.Protocol):
         _, parent = await asyncio.get_running_loop().connect_accepted_socket(lambda: cls(worker_pid), connection)
         return parent
 
-    async def configuration(self) -> tuple[Options, str] | None:
+    async def configuration(self) -> tuple[Options, Setup] | None:
         """Returns the arguments of the worker's first call; None if it has died before."""
         return await self._configured
 
@@ -65,9 +65,9 @@ class Parent(asyncio.Protocol):
             self._loop.call_soon(self._flush)
         self._outgoing.append(frame(call))
 
-    def tick(self) -> None:
+    def tick(self, tokens: set[int]) -> None:
         if self.has_room.is_set():
-            self.call("tick")
+            self.call("tick", tokens)
 
     async def close(self) -> None:
         self._flush()

@@ -161,6 +161,9 @@ def abandon(connection: Connection, execution_id: int, request_id: str | None) -
     A run that starts at most once blocks its job while its worker is absent. This command cancels it at once. Use it
     only if the worker is dead: otherwise the job's next run may start beside this one. See docs/at-most-once.md.
 
+    The task of a Celery worker is not cancelled. All tasks of that worker go to other workers, which run them again or
+    report them as lost.
+
     \b
     Examples:
       raftsched execution abandon 1201
@@ -169,6 +172,8 @@ def abandon(connection: Connection, execution_id: int, request_id: str | None) -
         found = client.cancel_execution(execution_id, abandon=True, request_id=request_id)
     if connection.as_json:
         print_json(found)
+    elif found.state in (ExecutionState.PENDING, ExecutionState.LEASED, ExecutionState.RUNNING):
+        click.echo(f"execution {found.id} and its worker's other runs go to other workers")
     else:
         click.echo(f"execution {found.id} is abandoned, and its outcome stays unknown")
 

@@ -19,11 +19,11 @@ from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
-from raftsched.cli.worker.session_records import default_directory
 from raftsched.cli.worker.shell_worker import ShellWorker
 from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
+from raftsched.client.worker.session_records import default_directory
 from raftsched.client.worker.signals import surviving_sighup
 from raftsched.installation import needing_extra
 from raftsched.logs import LOG_FORMATS, LOG_LEVELS, event_formatter

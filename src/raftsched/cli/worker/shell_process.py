@@ -72,7 +72,7 @@ class Limits:
     """The times of `time.monotonic` at which the supervisor stops a command by itself.
 
     `stop_by_s` returns the current end of the lease. `record` is the descriptor of the session's record
-    (session_records.py), which the supervisor keeps locked while the command runs.
+    (client/worker/session_records.py), which the supervisor keeps locked while the command runs.
     """
 
     stop_by_s: Callable[[], float] = lambda: math.inf

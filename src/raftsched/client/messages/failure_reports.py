@@ -53,7 +53,7 @@ _tracebacks: dict[tuple[int, ...], tuple[str, list[CodeType]]] = {}
 class Report(NamedTuple):
     """The outcome of a handler that raised, with the fields of Failure in worker.proto.
 
-    `classes` names the exception's class and its bases. With `snooze` set, the report is not a failure.
+    `classes` names the exception's class and its bases. With `snooze` or `cancels` set, the report is not a failure.
     """
 
     error: str
@@ -61,6 +61,7 @@ class Report(NamedTuple):
     classes: tuple[str, ...] = ()
     retry_after_ms: int = 0
     snooze: bool = False
+    cancels: bool = False
 
 
 class PlainFailure(Exception):

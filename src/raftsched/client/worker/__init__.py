@@ -8,7 +8,8 @@ executions of one `LeaseBatch` message, which share a fencing token.
 * Flow control, that is, how much work to request: `credit`, `stalls`.
 * Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`, `recycling`.
 * Detecting run timeouts, stuck handlers and a blocked event loop: `watchdog`, `loop_watch`.
-* Sending results: `ack_buffer`.
+* Sending results: `ack_buffer`. Claiming starts: `start_claims`, `own_starts`.
+* Ending the sessions of dead workers on this host: `session_records`, `recording`.
 * Application code that runs around handlers: `middleware`, `hooks`.
 * Capturing a handler's output: `output`. Logging and reporting failures: `failures`, `logs`, `sentry`.
 """

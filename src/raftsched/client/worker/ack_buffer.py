@@ -77,7 +77,7 @@ ChooseRoute = Callable[[Route | None], Route | None]
 
 @dataclass(slots=True)
 class _ResultMessage:
-    """An Ack or Fail message that has not been confirmed yet."""
+    """An Ack, Fail or ClaimStarts message that has not been confirmed yet."""
 
     message: worker_pb2.WorkerMessage
     # Each lease block that has results in the message, with the number of those results. `executions` is their sum.
@@ -92,6 +92,8 @@ class _ResultMessage:
     # The message is resent at this time, `timeout_s` after the last send. Each timeout doubles `timeout_s`.
     overdue_at_s: float = 0.0
     timeout_s: float = _CONFIRM_TIMEOUT_S
+    # Gets the Confirm, if anybody waits for that. Such a message is never merged with another.
+    response: asyncio.Future[worker_pb2.Confirm] | None = None
 
 
 @dataclass(slots=True)
@@ -236,6 +238,8 @@ class AckBuffer:
         self._timer: asyncio.TimerHandle | None = None
         # The future that `wait_confirmed` awaits. It resolves when no message is waiting or in flight.
         self._confirmed: asyncio.Future[None] | None = None
+        # Set for a moment at each Confirm, and at the end.
+        self._progressed = asyncio.Event()
         # Set by `close`, and never cleared. Nothing is sent afterwards.
         self._closed = False
 
@@ -254,6 +258,27 @@ class AckBuffer:
         while self._sent or self._waiting:
             self._confirmed = asyncio.get_running_loop().create_future()
             await self._confirmed
+
+    def unconfirmed_leases(self) -> set[tuple[int, int]]:
+        """Returns the fencing token and the execution id of each result that is flushed, but not confirmed."""
+        messages = [one.message for one in (*self._sent.values(), *self._waiting)]
+        leases = {(failure.token, failure.execution_id) for one in messages for failure in one.fail.failures}
+        completed = (lease for one in messages for lease in one.ack.leases)
+        return leases.union((lease.token, each) for lease in completed for each in lease.execution_ids)
+
+    async def wait_for(self, leases: set[tuple[int, int]]) -> None:
+        """Returns when these of the `unconfirmed_leases` are confirmed, or the buffer is closed."""
+        while leases and not leases.isdisjoint(self.unconfirmed_leases()):
+            await self._progressed.wait()
+
+    def ask(self, claims: worker_pb2.ClaimStarts) -> asyncio.Future[worker_pb2.Confirm]:
+        """Sends the claims at once, and again until they are confirmed. `close` cancels the future."""
+        response: asyncio.Future[worker_pb2.Confirm] = asyncio.get_running_loop().create_future()
+        if self._closed:
+            response.cancel()
+        else:
+            self._send_new(_ResultMessage(worker_pb2.WorkerMessage(claim_starts=claims), [], 0, 0, response=response))
+        return response
 
     def succeeded(
         self, block: HeldLeaseBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
@@ -355,6 +380,10 @@ class AckBuffer:
             return
         del self._sent[confirm.sequence]
         self.unconfirmed -= sent.executions
+        if sent.response is not None and not sent.response.done():
+            sent.response.set_result(confirm)
+        self._progressed.set()
+        self._progressed.clear()
         stale = len(confirm.stale_execution_ids)
         self.counts.confirmed += sent.executions - stale
         self.counts.stale += stale
@@ -413,6 +442,10 @@ class AckBuffer:
         if self._timer is not None:
             self._timer.cancel()
         forgotten = self.pending + self.unconfirmed
+        for sent in (*self._sent.values(), *self._waiting):
+            if sent.response is not None:
+                sent.response.cancel()
+        self._progressed.set()
         self._dirty.clear()
         self._failures.clear()
         self._watched.clear()
@@ -511,7 +544,7 @@ class AckBuffer:
                 error=report.error,
             )
             failure.MergeFromString(
-                _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze)
+                _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze, report.cancels)
             )
             snoozed += report.snooze
         self.stopping.flag(message.fail)
@@ -529,7 +562,7 @@ class AckBuffer:
         if not sent.size_bytes and self._send(sent):
             return
         self._waiting_bytes += sent.size_bytes
-        if not self._merge_into_waiting(sent):
+        if sent.response is not None or not self._merge_into_waiting(sent):
             self._waiting.append(sent)
         self._send_waiting()
 
@@ -565,8 +598,7 @@ class AckBuffer:
         if route is None:
             return False
         self._sequence += 1
-        kind = sent.message.WhichOneof("message")
-        (sent.message.ack if kind == "ack" else sent.message.fail).sequence = self._sequence
+        getattr(sent.message, sent.message.WhichOneof("message") or "").sequence = self._sequence
         self._sent[self._sequence] = sent
         self._window.sent(sent.size_bytes)
         sent.route = route
@@ -590,7 +622,7 @@ class AckBuffer:
 
 
 @lru_cache(maxsize=256)
-def _kind_fields(classes: tuple[str, ...], permanent: bool, retry_after_ms: int, snooze: bool) -> bytes:
+def _kind_fields(classes: tuple[str, ...], permanent: bool, retry_after_ms: int, snooze: bool, cancels: bool) -> bytes:
     """Returns the serialized fields that similar failures share. Merging them is faster than setting each field."""
     return worker_pb2.Failure(
         permanent=permanent,
@@ -598,4 +630,5 @@ def _kind_fields(classes: tuple[str, ...], permanent: bool, retry_after_ms: int,
         error_bases=classes[1:],
         retry_after_ms=retry_after_ms,
         snooze=snooze,
+        cancels=cancels,
     ).SerializeToString()

@@ -445,7 +445,7 @@ class Worker(TaskApp):
         try:
             if signals:
                 taken_signals.enter_context(on_signals(self.stop, lambda: _reload(credentials)))
-            link.start()
+            self._start_link(link)
             await self._until_stopped(link)
             # A draining worker starts no new runs, so its schedules no longer count.
             self._stop_registering()
@@ -456,6 +456,10 @@ class Worker(TaskApp):
             self._stop_registering()
             await link.close()
             taken_signals.close()
+
+    def _start_link(self, link: "Link") -> None:
+        """A subclass can prepare the link here."""
+        link.start()
 
     def stop(self) -> None:
         """Asks the worker to finish its running handlers and exit. A second call skips the wait for them.

@@ -52,6 +52,8 @@ class ResultSink(Protocol):
 class LeaseOwner(Protocol):
     """The session of a lease block. `Session` implements it, and documents the methods."""
 
+    has_own_starts: bool
+
     def stop_by_s(self, grace_ms: int, /) -> float: ...
 
     def lose_lease(self, block: "HeldLeaseBlock", index: int, /) -> None: ...
@@ -88,7 +90,7 @@ class HeldLeaseBlock(LeaseBlock):
         self.ack_buffer = ack_buffer
         self.session = session
         self.calls = calls
-        # Whether any execution starts at most once, and the indexes of those whose start the cluster has confirmed.
+        # Whether any execution starts at most once, and the indexes of all whose claim the cluster has granted.
         self.has_at_most_once = any(one.at_most_once_grace_ms for one in self.settings.values())
         self.claimed: set[int] = set()
         # The ids of the executions that need a call to the cluster before their handler: a claim, or their journal.

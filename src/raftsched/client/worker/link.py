@@ -104,6 +104,8 @@ class Link:
         self._slots = _slots_for(concurrency, processes, handlers)
         self._stop_on_lapse = stop_on_lapse
         self._serves_output = serves_output
+        # Hello.run_grace_ms. A worker whose handlers claim their own starts sets it before `start`.
+        self.run_grace_ms = 0
         self.pool = RunnerPool(
             concurrency=concurrency,
             processes=processes,
@@ -165,6 +167,31 @@ class Link:
         self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
         self._maintenance_task = self._start_task(self._maintain())
         self._loop_watch = LoopWatch(self.pool, session=lambda: self.session, lapse=self._lapse)
+
+    def resume(self, welcome: worker_pb2.Welcome, batches: Sequence[worker_pb2.LeaseBatch]) -> None:
+        """Takes over a dead process's session, and calls the handlers of these leases. Call it before `start`."""
+        # The sequence must exceed those of the earlier processes, which have sent less than a heartbeat a millisecond.
+        self.session = self._new_session(welcome, time.monotonic(), last_heartbeat=time.monotonic_ns() // 1_000_000)
+        self._cluster_id = welcome.cluster_id
+        self._opened.set()
+        for batch in batches:
+            self.session.take(batch)
+
+    def _new_session(self, welcome: worker_pb2.Welcome, opened_s: float, last_heartbeat: int = 0) -> Session:
+        return Session(
+            welcome,
+            opened_s=opened_s,
+            handlers=self._handlers,
+            pool=self.pool,
+            choose_route=self._choose_route,
+            on_flush=self._plan_exchange,
+            on_ready=self._plan_exchange,
+            counts=self.counts,
+            calls=self._calls,
+            stop_on_lapse=self._stop_on_lapse,
+            has_own_starts=self.run_grace_ms > 0,
+            last_heartbeat=last_heartbeat,
+        )
 
     def reconfigure(self, queues: Sequence[str], concurrency: int) -> None:
         """Applies the worker's current settings. Running handlers continue. It does nothing once a drain has begun."""
@@ -272,24 +299,14 @@ class Link:
             accepts_large_payloads=True,
             uses_fragments=True,
             claims_starts=True,
+            run_grace_ms=self.run_grace_ms,
             serves_output=self._serves_output,
             slot_pool=pool if self._has_slot_pool else None,
         )
 
     def welcomed(self, stream: NodeStream, welcome: worker_pb2.Welcome, hello_s: float) -> None:
         if self.session is None:
-            self.session = Session(
-                welcome,
-                opened_s=hello_s,
-                handlers=self._handlers,
-                pool=self.pool,
-                choose_route=self._choose_route,
-                on_flush=self._plan_exchange,
-                on_ready=self._plan_exchange,
-                counts=self.counts,
-                calls=self._calls,
-                stop_on_lapse=self._stop_on_lapse,
-            )
+            self.session = self._new_session(welcome, hello_s)
             lost_outputs, self._lost_outputs = self._lost_outputs, []
             for note in lost_outputs if welcome.cluster_id == self._cluster_id else ():
                 self.session.ack_buffer.add_note(note, precedes_failure=False)
@@ -523,6 +540,8 @@ class Link:
         if not self._may_grant(session):
             return 0
         buffer, target = session.ack_buffer, self._target(session, home)
+        if session.has_own_starts and buffer.pending and not buffer.is_ready and session.own_starts.is_expected:
+            return 0
         taken = self.pool.unfinished + self._outstanding()
         free = max(0, target - taken)
         if buffer.is_ready or free >= target * _GRANT_ALONE_SHARE:

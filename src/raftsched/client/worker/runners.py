@@ -672,7 +672,7 @@ class RunnerPool:
             context.mark_stopped(StopReason.SHUTDOWN)
             return
         report = while_draining(report_of(error)) if context.draining else report_of(error)
-        self.failed += not report.snooze
+        self.failed += not (report.snooze or report.cancels)
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
         # raise.

@@ -19,6 +19,7 @@ from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCou
 from raftsched.client.worker.failures import LAPSE_REPORT, timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import HeldLeaseBlock, LeaseTable, Released, release_messages
+from raftsched.client.worker.own_starts import OwnStarts
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2
@@ -83,8 +84,13 @@ class Session:
         calls: HandlerCalls,
         on_ready: Callable[[], None] | None = None,
         stop_on_lapse: bool = True,
+        has_own_starts: bool = False,
+        last_heartbeat: int = 0,
     ) -> None:
         self.id = welcome.session
+        self.welcome = welcome
+        # Whether handlers claim their own starts (own_starts.py). The watchdog then reports only claimed ones.
+        self.has_own_starts = has_own_starts
         self.stop_on_lapse = stop_on_lapse
         self._calls = calls
         # Handlers that run for longer than this are reported to the cluster as started.
@@ -102,7 +108,7 @@ class Session:
         self._pool = pool
         self._choose_route = choose_route
         # The sequence number of the newest heartbeat. It ascends across all streams.
-        self._heartbeat_sequence = 0
+        self._heartbeat_sequence = last_heartbeat
         # When the newest heartbeat was sent; and the send times of the unacknowledged heartbeats, by sequence number.
         self._heartbeat_s = opened_s
         self._heartbeats: dict[int, float] = {}
@@ -124,11 +130,12 @@ class Session:
             on_flush=on_flush,
             on_ready=on_ready,
             counts=counts,
-            is_streaming=pool.is_streaming,
+            is_streaming=lambda results: pool.is_streaming(results) or self.own_starts.is_expected,
             release=self.release,
             is_idle=lambda: not pool.unfinished,
             heartbeat_interval_s=self.heartbeat_interval_s,
         )
+        self.own_starts: OwnStarts = OwnStarts(self.ack_buffer)
 
     @property
     def stop_at_s(self) -> float:
@@ -153,6 +160,10 @@ class Session:
     def all_reported(self) -> bool:
         """The value of `Goodbye.all_reported`; see worker.proto."""
         return not self._has_abandoned and not self._leases.tokens()
+
+    def tokens(self) -> list[int]:
+        """Returns the fencing tokens of the leases that have an execution without a confirmed outcome."""
+        return self._leases.tokens()
 
     def heartbeat_due_s(self, exchange_interval_s: float = 0.0) -> float:
         """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged.

@@ -50,7 +50,7 @@ _WRONG_CLUSTER = "WRONG_CLUSTER"
 # A heartbeat overtakes these kinds of message in the send queue. It must not overtake a Release, which returns
 # unstarted executions. A Release gets no response, so `Session` takes the acknowledgement of a later heartbeat to mean
 # that it arrived.
-_OVERTAKEN = frozenset({"ack", "fail", "goodbye", "output_chunk"})
+_OVERTAKEN = frozenset({"ack", "fail", "claim_starts", "goodbye", "output_chunk"})
 
 
 class StreamOwner(Protocol):

@@ -119,7 +119,8 @@ class HandlerWatchdog:
             long = now_s - runner.observed_s >= self._listener.started_after_s
             grace_ms = runner.block.grace_ms(runner.index) if runner.block.has_at_most_once else 0
             # The cluster would take a Started report for the claim.
-            awaits_claim = grace_ms and runner.index not in runner.block.claimed
+            needs_claim = grace_ms or runner.block.session.has_own_starts
+            awaits_claim = needs_claim and runner.index not in runner.block.claimed
             if long and not (runner.reported or awaits_claim) and len(started) < _MAX_STARTED_PER_CHECK:
                 runner.reported = True
                 started.append(Running(runner.block, runner.index, context.started_ms))

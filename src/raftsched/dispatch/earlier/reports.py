@@ -16,6 +16,7 @@ class Reports(NamedTuple):
     allows_large_results: bool
     allows_queue_changes: bool
     keeps_long_output: bool
+    allows_start_claims: bool
 
 
 def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
@@ -51,6 +52,7 @@ REPORTS = {
         level >= levels.LARGE_VALUES,
         level >= levels.SESSION_QUEUE_CHANGES,
         level >= levels.LIVE_OUTPUT,
+        level >= levels.START_CLAIMS,
     )
     for level in levels.RELEASE_OF_LEVEL
 }

@@ -69,7 +69,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "claim_starts", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -102,6 +102,7 @@ class Command(_message.Message):
     KEEP_NOTES_FIELD_NUMBER: _ClassVar[int]
     RESTRICT_SESSION_FIELD_NUMBER: _ClassVar[int]
     SET_SLOTS_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_STARTS_FIELD_NUMBER: _ClassVar[int]
     SET_SESSION_QUEUES_FIELD_NUMBER: _ClassVar[int]
     LEASE_MANY_FIELD_NUMBER: _ClassVar[int]
     PUT_CALENDAR_FIELD_NUMBER: _ClassVar[int]
@@ -191,6 +192,7 @@ class Command(_message.Message):
     keep_notes: KeepNotes
     restrict_session: RestrictSession
     set_slots: SetSlots
+    claim_starts: ClaimStarts
     set_session_queues: SetSessionQueues
     lease_many: LeaseMany
     put_calendar: PutCalendar
@@ -248,7 +250,7 @@ class Command(_message.Message):
     check_wait: CheckWait
     cancel_children: CancelChildren
     signal_job: SignalJob
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("phase", "session", "execution", "token")
@@ -794,18 +796,20 @@ class Verify(_message.Message):
     def __init__(self) -> None: ...
 
 class OpenSession(_message.Message):
-    __slots__ = ("worker", "queues", "ttl_ms", "namespace", "claims_starts")
+    __slots__ = ("worker", "queues", "ttl_ms", "namespace", "claims_starts", "run_grace_ms")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
+    RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     worker: str
     queues: _containers.RepeatedScalarFieldContainer[str]
     ttl_ms: int
     namespace: str
     claims_starts: bool
-    def __init__(self, worker: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., ttl_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., claims_starts: bool = ...) -> None: ...
+    run_grace_ms: int
+    def __init__(self, worker: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., ttl_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., claims_starts: bool = ..., run_grace_ms: _Optional[int] = ...) -> None: ...
 
 class NameHandlers(_message.Message):
     __slots__ = ("session", "handlers", "accepts_large_payloads", "slot_pool")
@@ -868,18 +872,20 @@ class Renew(_message.Message):
     def __init__(self, sessions: _Optional[_Iterable[_Union[RenewSession, _Mapping]]] = ..., grant_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class RenewSession(_message.Message):
-    __slots__ = ("session", "held_tokens", "sequence", "draining", "claims_starts")
+    __slots__ = ("session", "held_tokens", "sequence", "draining", "claims_starts", "run_grace_ms")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
+    RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     session: int
     held_tokens: bytes
     sequence: int
     draining: bool
     claims_starts: bool
-    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ..., claims_starts: bool = ...) -> None: ...
+    run_grace_ms: int
+    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ..., claims_starts: bool = ..., run_grace_ms: _Optional[int] = ...) -> None: ...
 
 class Lease(_message.Message):
     __slots__ = ("session", "queues", "limit", "payload_bytes_limit")
@@ -936,6 +942,20 @@ class LeasedBlock(_message.Message):
     executions: bytes
     started_ms: int
     def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[int] = ...) -> None: ...
+
+class ClaimStarts(_message.Message):
+    __slots__ = ("sessions",)
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    sessions: _containers.RepeatedCompositeFieldContainer[SessionClaims]
+    def __init__(self, sessions: _Optional[_Iterable[_Union[SessionClaims, _Mapping]]] = ...) -> None: ...
+
+class SessionClaims(_message.Message):
+    __slots__ = ("session", "request")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    session: int
+    request: _worker_pb2.ClaimStarts
+    def __init__(self, session: _Optional[int] = ..., request: _Optional[_Union[_worker_pb2.ClaimStarts, _Mapping]] = ...) -> None: ...
 
 class Release(_message.Message):
     __slots__ = ("blocks",)
@@ -1010,7 +1030,7 @@ class FailedBlock(_message.Message):
     def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., still_runs: bool = ...) -> None: ...
 
 class FailedExecution(_message.Message):
-    __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze", "still_runs")
+    __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze", "still_runs", "cancels")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -1021,6 +1041,7 @@ class FailedExecution(_message.Message):
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     SNOOZE_FIELD_NUMBER: _ClassVar[int]
     STILL_RUNS_FIELD_NUMBER: _ClassVar[int]
+    CANCELS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution: int
     started_ms: int
@@ -1031,7 +1052,8 @@ class FailedExecution(_message.Message):
     retry_after_ms: int
     snooze: bool
     still_runs: bool
-    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., still_runs: bool = ...) -> None: ...
+    cancels: bool
+    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., still_runs: bool = ..., cancels: bool = ...) -> None: ...
 
 class Reclaim(_message.Message):
     __slots__ = ("limit", "age_ms", "executions", "request_id_age_ms", "audit_age_ms", "audit_records", "event_age_ms")

@@ -11,7 +11,7 @@ from raftsched.state.commands import sessions
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, Done, ExecutionCancelled, LeaseEnded
 from raftsched.state.rules.children import cancelling
-from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions import at_most_once, lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.job_keys import holders
@@ -76,13 +76,19 @@ def apply_relay_cancel(context: ApplyContext, command: command_pb2.RelayCancel) 
 
 
 def _abandon(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Ends the lease or the stopping handler that an absent session has for the execution. Raises InvalidField."""
+    """Ends the lease or the stopping handler that an absent session has for the execution. Raises InvalidField.
+
+    Only a run that starts at most once is cancelled. Any other is leased again, with all such runs of its worker.
+    """
     row = rows.ExecutionRow.unpack(execution_row)
     execution, session = keys.unpack_id(execution_key), context.sessions.get(row.session)
     is_leased = row.status in (ExecutionState.LEASED, ExecutionState.RUNNING)
     is_held = is_leased or any(one.session == row.session for one in key_holders.handlers_of(context.writer, execution))
     if not (is_held and session and session.grace_ms):
         raise InvalidField("applies only while the cluster waits for a run's absent worker", field="abandon")
+    if not at_most_once.applies_to(context, execution_row) and session.run_grace_ms:
+        sessions.end_run_grace(context, row.session)
+        return
     if is_leased:
         if cancelling.has_open_family(context, execution_key):
             cancelling.cancel_below_execution(context, execution_key)

@@ -1,4 +1,4 @@
-"""Applies Fail, a worker's report that attempts have failed or were snoozed by their handlers.
+"""Applies Fail, a worker's report that attempts have failed, or were snoozed or cancelled by their handlers.
 
 Executions of one lease that failed in the same way arrive together as a FailedBlock, and the others are listed one by
 one. All of them are applied as one batch. A report whose fencing token is no longer valid is stale, and changes
@@ -17,7 +17,7 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.children import waiting
+from raftsched.state.rules.children import cancelling, waiting
 from raftsched.state.rules.executions import (
     at_most_once,
     batch_failures,
@@ -49,6 +49,7 @@ class _Report:
         self.errors: list[bytes] = []
         self.details: list[failures.Failure] = []
         self.snoozes: list[bool] = []
+        self.cancels: list[bool] = []
         self.still_runs: list[bool] = []
         # Those of `blocks` whose handlers have ended.
         self.ended_blocks: list[reports.ReportedLeaseBlock] = [one for one in command.blocks if not one.still_runs]
@@ -59,6 +60,7 @@ class _Report:
             self.errors += similar_texts.Texts(block.errors).all(count)
             self.details += [_detail_of(block)] * count
             self.snoozes += [False] * count
+            self.cancels += [False] * count
             self.still_runs += [block.still_runs] * count
         for one in command.failures:
             self.blocks.append(command_pb2.LeasedBlock(token=one.token, executions=keys.pack_id(one.execution)))
@@ -67,6 +69,7 @@ class _Report:
             self.errors.append(one.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode())
             self.details.append(_detail_of(one))
             self.snoozes.append(one.snooze)
+            self.cancels.append(one.cancels and one.permanent)
             self.still_runs.append(one.still_runs)
             if not one.still_runs:
                 self.ended_blocks.append(self.blocks[-1])
@@ -112,12 +115,20 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
                 (_SNOOZE_FAILS + report.errors[at])[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode()
             )
         is_snooze &= ~is_repeat
+
+    def failure_of(at: int) -> failures.Failure:
+        detail, error = report.details[positions.item(at)], report.errors[positions.item(at)].decode()
+        return replace(detail, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
+
     for at in is_snooze.nonzero()[0].tolist():
-        detail, error = report.details[positions[at]], report.errors[positions[at]].decode()
-        snooze = replace(detail, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
-        waiting.snooze(context, leased.ids.item(at), leased.row(at), snooze)
-    if failed := positions[~is_snooze].tolist():
-        ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(~is_snooze)
+        waiting.snooze(context, leased.ids.item(at), leased.row(at), failure_of(at))
+    is_failure = ~is_snooze
+    for at in np.array(report.cancels)[positions].nonzero()[0].tolist() if True in report.cancels else ():
+        if not cancelling.has_open_family(context, execution_key := keys.pack_id(leased.ids.item(at))):
+            failures.end_as_cancelled(context, execution_key, leased.row(at), failure_of(at))
+            is_failure[at] = False
+    if failed := positions[is_failure].tolist():
+        ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(is_failure)
         batch_failures.fail(
             context, ended, id_columns.picked(report.errors, failed), id_columns.picked(report.details, failed)
         )

@@ -1,7 +1,7 @@
 """Applies OpenSession, RestrictSession, SetSessionQueues, SetSlots, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
-session is open. When a session ends, its executions become ready for other workers. Runs that start at most once
+session is open. When a session ends, its executions become ready for other workers. Runs that have a grace time
 keep an expired session open for a while; see absence.py.
 """
 
@@ -14,6 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import absence, acknowledge, declare_tasks
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
@@ -63,6 +64,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         worker=command.worker,
         queues=tuple(command.queues),
         claims_starts=command.claims_starts,
+        run_grace_ms=min(command.run_grace_ms, limits.AT_MOST_ONCE_GRACE_MAX_MS),
     )
     context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
     context.writer.put(context.tables.deadlines, _expiry(session, row), b"")
@@ -264,6 +266,13 @@ def review_absence(context: ApplyContext, session: int) -> None:
     _write(context, session, row, replace(row, grace_ms=1))
 
 
+def end_run_grace(context: ApplyContext, session: int) -> None:
+    """Ends the leases that an absent session keeps only for its own `run_grace_ms`."""
+    row = context.sessions[session]
+    _write(context, session, row, replace(row, grace_ms=1, run_grace_ms=0))
+    end(context, session, Budget(context.writer))
+
+
 def _leases_at_crash(context: ApplyContext, session: int) -> int:
     """Returns how many executions the worker had leased when it crashed; 0 at level 1, which does not track suspects.
 
@@ -300,6 +309,8 @@ def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.S
         declare_tasks.withdraw(context, renewal.session)
     if renewal.claims_starts and not row.claims_starts:
         renewed = replace(renewed, claims_starts=True)
+    if renewal.run_grace_ms and not row.run_grace_ms:
+        renewed = replace(renewed, run_grace_ms=min(renewal.run_grace_ms, limits.AT_MOST_ONCE_GRACE_MAX_MS))
     if renewed == row:
         return
     _write(context, renewal.session, row, renewed)
@@ -345,10 +356,10 @@ def _lose_block(
     ended = lost = block.executions
     if context.level >= levels.AT_MOST_ONCE:
         leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
-        if (graces_ms := at_most_once.graces_ms(context, leased)) is not None:
-            has_begun = at_most_once.have_begun(context, leased)
+        if (graces_ms := absence.graces_ms(context, context.sessions[session], leased)) is not None:
+            has_begun = at_most_once.have_begun(context, leased) | is_in(leased, [ExecutionState.RUNNING])
             expired_for_ms = context.now_ms - context.sessions[session].expiry_ms
-            is_kept = has_begun & (graces_ms > expired_for_ms) & (kept_ms is not None)
+            is_kept = has_begun & (graces_ms > max(expired_for_ms, 0)) & (kept_ms is not None)
             is_released = (graces_ms > 0) & ~has_begun
             if kept_ms is not None:
                 kept_ms.update(graces_ms[is_kept].tolist())

@@ -24,6 +24,7 @@ from raftsched.state.commands.backfill import apply_cancel_backfill, apply_creat
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution, apply_relay_cancel
+from raftsched.state.commands.claim_starts import apply_claim_starts
 from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
 from raftsched.state.commands.create_many import apply_create_many
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -145,6 +146,7 @@ APPLY: dict[str, Apply] = {
     "signal_job": signals.apply_signal_job,
     "restrict_session": apply_restrict_session,
     "set_slots": apply_set_slots,
+    "claim_starts": apply_claim_starts,
     "set_session_queues": apply_set_session_queues,
     "lease_many": apply_lease_many,
     "create_many": apply_create_many,

@@ -43,6 +43,7 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
     levels.LEVEL_5: {
         "set_slots": None,
         "write_keys": None,
+        "claim_starts": None,
     },
     levels.LEVEL_4: {
         "lease_many": None,
@@ -135,6 +136,8 @@ def _decode(level: int, data: bytes) -> Command:
         command.evict.large_only = command.evict.spares_own_retention = False
     if level < levels.AT_MOST_ONCE:
         _clear_start_claims(command)
+    if level < levels.START_CLAIMS:
+        _clear_run_graces_and_cancels(command)
     for note in command.keep_notes.notes if level < levels.LIVE_OUTPUT else ():
         for field in ("output_head", "omitted_bytes", "output_kind"):
             note.ClearField(field)
@@ -211,6 +214,15 @@ def _clear_start_claims(command: Command) -> None:
     for claim in (command.claim_key, *command.change_keys.claims):
         if claim.starts_attempt:
             claim.starts_attempt = False
+
+
+def _clear_run_graces_and_cancels(command: Command) -> None:
+    if command.open_session.run_grace_ms:
+        command.open_session.run_grace_ms = 0
+    for renewal in command.renew.sessions:
+        renewal.run_grace_ms = 0
+    for failure in command.fail.failures:
+        failure.ClearField("cancels")
 
 
 def _clear_still_runs(command: Command) -> None:

@@ -13,8 +13,8 @@ import pytest
 
 from raftsched import system
 from raftsched.cli.worker.background_drain import continue_in_child
-from raftsched.cli.worker.session_records import SessionRecords
 from raftsched.client import SyncClient, Worker
+from raftsched.client.worker.session_records import SessionRecords, create_blank_anywhere
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 
@@ -99,6 +99,26 @@ def test_an_ordinary_command_ends_before_its_next_attempt(host: Host, number: in
     host.start_worker()
     host.wait_for(job, "SUCCEEDED")
     assert not (host.directory / "overlap").exists()
+
+
+def test_a_blank_record_needs_no_home_and_keeps_its_lock_from_session_to_session(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "file").touch()
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    blank = create_blank_anywhere()
+    records = SessionRecords(directory := blank.path.parent.parent, "cluster", ["a:1"], ["celery"])
+    for session in (7, 8):
+        records.assign(blank, session)
+        assert records.take_abandoned() is None
+    blank.unlock()
+    taken = records.take_abandoned()
+    assert (taken.session, directory.parent) == (8, tmp_path)
+    taken.unlock()
+    directory.chmod(0o777)
+    with pytest.raises(PermissionError):
+        create_blank_anywhere()
 
 
 def test_a_record_is_abandoned_only_without_its_lock_and_its_commands(tmp_path: Path) -> None:

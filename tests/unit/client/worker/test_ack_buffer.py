@@ -23,6 +23,8 @@ INTERVAL_S = 2.5
 class Lasting:
     """A session whose leases never end."""
 
+    has_own_starts = False
+
     def stop_by_s(self, _grace_ms: int, /) -> float:
         return math.inf
 

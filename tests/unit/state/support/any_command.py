@@ -376,6 +376,20 @@ class AnyCommand(AnyOrder):
         both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
         self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
 
+    @precondition(lambda self: self.node.machine.level > 5 and self.blocks)
+    @rule(key=st.sampled_from(["", "x", "y"]), cancels=st.booleans(), data=st.data())
+    def claim_starts(self, key: str, cancels: bool, data: st.DataObject) -> None:
+        block, earlier = (data.draw(st.sampled_from(self.blocks)) for _ in range(2))
+        fail, command = command_pb2.Fail(), command_pb2.ClaimStarts()
+        request = command.sessions.add(session=block.session).request
+        request.claims.add(token=block.token, execution_id=1, key=key, read_key="x")
+        for execution in block.executions[:3]:
+            request.claims.add(token=block.token, execution_id=execution, key=key)
+        for execution in earlier.executions[-1:]:
+            request.after.add(token=earlier.token, execution_ids=[execution])
+            fail.failures.add(token=earlier.token, execution=execution, permanent=True, cancels=True)
+        self.node.batch(*([fail] if cancels else []), command)
+
     @rule(key=st.sampled_from(["x", "y"]), request_id=st.sampled_from("abc"), is_batch=st.booleans())
     def put_and_read_key(self, key: str, request_id: str, is_batch: bool) -> None:
         once = command_pb2.Once(about=key, key=request_id, fingerprint=bytes(16))

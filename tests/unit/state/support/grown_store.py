@@ -198,6 +198,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     )
     times = id_columns.pack_ids([node.now_ms] * _LIMIT)
     dead_letters = {"executions": id_columns.pack_ids(dead.executions)}
+    start = {"token": block.token, "execution_id": block.executions[0], "key": "new", "read_key": _NAME}
     special: dict[str, Any] = {
         "create_many": command_pb2.CreateMany(
             requests=[
@@ -223,6 +224,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "revoke_grant": {"namespace": ""},
         "open_session": {"namespace": ""},
         "write_keys": key_writes.command(write("PUT", "large", "all"), write("CLEAR", "", "all")),
+        "claim_starts": command_pb2.ClaimStarts(sessions=[{"session": session, "request": {"claims": [start]}}]),
         "set_slots": {"sessions": [{"session": session, "slots": 3}]},
         "report_schedules": {"session_namespace": "", "report": {"schedules": [{"name": _NAME}]}},
         "ack": {"started_ms": times, "ended_ms": times},

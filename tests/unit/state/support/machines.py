@@ -221,9 +221,11 @@ class Node:
     def create(self, count: int = 1, **settings: Any) -> list[int]:
         return list(self.want(JobsCreated, create_command(count, **settings)).job_ids)
 
-    def open_session(self, *queues: str, ttl_ms: int = 10_000, worker: str = "w", claims_starts: bool = False) -> int:
+    def open_session(
+        self, *queues: str, ttl_ms: int = 10_000, worker: str = "w", claims_starts: bool = False, run_grace_ms: int = 0
+    ) -> int:
         command = command_pb2.OpenSession(worker=worker, queues=queues or (QUEUE,), ttl_ms=ttl_ms)
-        command.claims_starts = claims_starts
+        command.claims_starts, command.run_grace_ms = claims_starts, run_grace_ms
         return self.want(SessionOpened, command).session
 
     def fire(self, limit: int = 1_000, shards: Iterable[int] = ALL_SHARDS) -> Result:

@@ -204,7 +204,10 @@ class MixedDay:
         if len(self.node.machine.sessions) > 3:
             self.node.do(command_pb2.CloseSession(session=self.some_session()))
         session = self.node.open_session(
-            *QUEUES, ttl_ms=self.pick(5_000, 600_000), claims_starts=self.pick(False, True)
+            *QUEUES,
+            ttl_ms=self.pick(5_000, 600_000),
+            claims_starts=self.pick(False, True),
+            run_grace_ms=self.pick(0, 60_000),
         )
         if handlers := self.random.sample(HANDLERS, self.pick(0, 1, 2)):
             self.node.do(command_pb2.NameHandlers(session=session, handlers=handlers))
