@@ -13,6 +13,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `jobs.py`             | the request that creates a message's job                             |
 |                 | `sends.py`            | the request ids that keep a tick or a chord from being sent twice    |
 |                 | `messages.py`         | a message as a payload                                               |
+|                 | `large_values.py`     | a message or a result that is split over several keys                |
 |                 | `broadcasts.py`       | listening for control commands, their replies and events             |
 |                 | `revokes.py`          | the stored form of a revoke                                          |
 |                 | `refusals.py`         | the releases and settings that are refused                           |

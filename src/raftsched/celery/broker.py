@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
     from raftsched.celery.helper import Helper
     from raftsched.client import Client, Job, Occurrence
+    from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
 
 logger = logging.getLogger(__name__)
 
@@ -133,6 +134,16 @@ class Broker:
 
     def get_key(self, key: str) -> bytes | None:
         return self._call(lambda client: client.get_key(key))
+
+    def write_keys(self, writes: "Sequence[KeyWrite]") -> "list[SetStatus | None]":
+        from raftsched.client.calls.key_value_calls import KeyValueCalls
+
+        return self._call(lambda client: client.write_keys(writes), KeyValueCalls, is_patient=True)
+
+    def read_keys(self, keys: Sequence[str] | Mapping[str, int], wait_s: float = 0.0) -> "dict[str, KeyValue]":
+        from raftsched.client.calls.key_value_calls import KeyValueCalls
+
+        return self._call(lambda client: client.read_keys(keys, wait=wait_s), KeyValueCalls, is_patient=True)
 
     def publish(self, topic: str, data: bytes) -> None:
         """Sends a broadcast. A worker leaves that to its helper, so that an outage does not block its event loop."""
