@@ -170,11 +170,20 @@ class Links(_Proxies[tuple[int, int]]):
 
 
 class Routes(_Proxies[int]):
-    """Proxies from workers to the nodes. Requests always arrive, but a test can stall and drop the responses."""
+    """Proxies from workers to the nodes. A test can cut them, or stall and drop only the responses."""
 
     @property
     def addresses(self) -> list[str]:
         return [self._address(node) for node in self._links]
+
+    def cut(self) -> None:
+        """Stalls all traffic in both directions, until `heal`."""
+        for link in self._links.values():
+            self._loop.call_soon_threadsafe(link.forwarding.clear)
+
+    def heal(self) -> None:
+        for link in self._links.values():
+            self._loop.call_soon_threadsafe(link.forwarding.set)
 
     def stall_responses(self) -> None:
         """Buffers all responses of the nodes from now on."""
