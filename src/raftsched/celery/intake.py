@@ -127,6 +127,8 @@ class Intake:
         self._helper_started_s = self._read_s = 0.0
         self._hub: Any = None
         self.is_serving = False
+        # The pool's slots at the latest `_advance`.
+        self._slots = 0
         # Both are set by the first `attach`.
         self._broker: Broker
         self._entries: PlainEntries
@@ -188,6 +190,7 @@ class Intake:
         self._hub = hub
         hub.add_reader(self._helper.fileno(), self._on_readable)
         hub.add_reader(self._wake_reader.fileno(), self._on_woken)
+        hub.on_tick.add(self._watch_slots)
 
     def detach(self) -> None:
         """Stops leasing, and returns every job that is not running. The transport still passes on acknowledgements."""
@@ -195,6 +198,8 @@ class Intake:
             return
         self._transport = None
         self._queues = {}
+        if self._hub is not None:
+            self._hub.on_tick.discard(self._watch_slots)
         self._run_posted()
         self._return(one for one in self._by_tag.values() if one.stage not in _BEGUN)
         self._calls.append(("take_ticks", False))
@@ -324,6 +329,11 @@ class Intake:
         self._run_posted()
         self._advance()
 
+    def _watch_slots(self) -> None:
+        """Runs at each turn of Celery's event loop, since no signal says that a new process is ready."""
+        if internals.pool_slots(self._consumer) != self._slots:
+            self._wake()
+
     def _run_posted(self) -> None:
         while self._posted:
             self._posted.popleft()()
@@ -344,11 +354,11 @@ class Intake:
     def _advance(self) -> None:
         """Starts and claims what the pool has room for, and tells the helper how many jobs to pass on."""
         consumer, stages, self.is_serving = self._consumer, self._stages, True
-        slots, most_slots = internals.pool_slots(consumer), internals.most_slots(consumer)
+        most_slots = internals.most_slots(consumer)
         taken = len(stages[Stage.CLAIMING]) + len(stages[Stage.CLAIMED]) + len(stages[Stage.RUNNING])
-        if slots < min(most_slots, taken + len(stages[Stage.WAITING])):
+        if internals.pool_size(consumer) < min(most_slots, taken + len(stages[Stage.WAITING])):
             internals.grow_pool(consumer)
-            slots = internals.pool_slots(consumer)
+        slots = self._slots = internals.pool_slots(consumer)
         starting = []
         while stages[Stage.CLAIMED] and len(stages[Stage.RUNNING]) < slots:
             starting.append(delivery := next(iter(stages[Stage.CLAIMED])))
@@ -507,7 +517,7 @@ class Intake:
     def _on_tick(self, tokens: set[int]) -> None:
         """Forgets the confirmed outcomes, and returns the tasks that have waited too long for a slot of a full pool."""
         self._unconfirmed = {lease: outcome for lease, outcome in self._unconfirmed.items() if lease[1] in tokens}
-        if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):
+        if len(self._stages[Stage.RUNNING]) >= internals.pool_size(self._consumer):
             before_s = time.monotonic() - _LONGEST_WAIT_S
             waiting = (*self._stages[Stage.WAITING], *self._stages[Stage.CLAIMED])
             late = [one for one in waiting if one.since_s < before_s and one.is_leased]

@@ -48,7 +48,13 @@ def revoke_memory_s() -> float:
 
 
 def pool_slots(consumer: WorkerConsumer) -> int:
-    """Returns how many tasks the pool can run at once with the processes that it has now."""
+    """Returns how many tasks the pool can run at once now. A process that is still starting does not count."""
+    ready = getattr(getattr(consumer.pool, "_pool", None), "_all_inqueues", None)
+    return pool_size(consumer) if ready is None else min(len(ready), pool_size(consumer))
+
+
+def pool_size(consumer: WorkerConsumer) -> int:
+    """Returns the number of slots that the pool has, or is starting."""
     # Before 5.7, the gevent pool's `num_processes` counts the tasks that are running.
     pool = consumer.pool
     size = int(pool._pool.size if pool.is_green else pool.num_processes)
@@ -59,7 +65,7 @@ def pool_slots(consumer: WorkerConsumer) -> int:
 def most_slots(consumer: WorkerConsumer) -> int:
     """Returns the number of slots to which the pool can grow."""
     autoscaler = getattr(consumer.controller, "autoscaler", None)
-    return pool_slots(consumer) if autoscaler is None else int(autoscaler.max_concurrency)
+    return pool_size(consumer) if autoscaler is None else int(autoscaler.max_concurrency)
 
 
 def grow_pool(consumer: WorkerConsumer) -> None:
