@@ -388,9 +388,14 @@ class Link:
         if self._started:
             session.report_started(stream, self._started)
             self._started.clear()
-        if self._may_grant(session):
+        if self._may_grant(session) and not self._has_prefetched_enough(session, stream):
             self._grant(session, stream)
         session.ack_buffer.flush()
+
+    def _has_prefetched_enough(self, session: Session, home: NodeStream) -> bool:
+        """Claims cause an exchange for each execution. Asking for one more each time would slow down every commit."""
+        waiting = self.pool.unfinished - self._slots
+        return session.has_own_starts and 2 * waiting > self._target(session, home) - self._slots
 
     def _on_renewed(self, stream: NodeStream, session: Session) -> None:
         """Records that a heartbeat was acknowledged on this stream.
