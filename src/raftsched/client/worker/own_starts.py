@@ -14,12 +14,13 @@ from raftsched.client.context import Context
 from raftsched.client.errors import InvalidField, LeaseOver, Unavailable
 from raftsched.client.worker.ack_buffer import AckBuffer
 from raftsched.client.worker.leases import HeldLeaseBlock
-from raftsched.model import limits
 from raftsched.v1.worker_pb2 import ClaimStarts, StartClaim, StartOutcome
 
 # Results wait this long for a claim that is about to come. If they left alone, the claim would wait for their commit.
 _EXPECTED_WITHIN_S = 0.01
 _RETRY_PAUSE_S = 0.2
+# The limits of ClaimStarts in worker.proto.
+_MAX_CLAIMS, _MAX_AFTER = 100, 1_000
 _STEP_SEPARATOR = "/step/"
 
 
@@ -71,7 +72,7 @@ class OwnStarts:
         return outcome
 
     def _enqueue(self, claim: StartClaim) -> asyncio.Future[StartOutcome]:
-        if not 0 < len(self._pending) < limits.START_CLAIMS_MAX:
+        if not 0 < len(self._pending) < _MAX_CLAIMS:
             self._pending = []
             self._sending.add(task := asyncio.create_task(self._send(self._pending)))
             task.add_done_callback(partial(self._sent, self._pending))
@@ -84,7 +85,7 @@ class OwnStarts:
         after, outcomes = self._flush(), list[StartOutcome]()
         while not outcomes:
             request = ClaimStarts(claims=[one.claim for one in batch])
-            if len(after) <= limits.START_CLAIMS_AFTER_MAX:
+            if len(after) <= _MAX_AFTER:
                 for token, execution_id in after:
                     request.after.add(token=token, execution_ids=[execution_id])
                 outcomes += (await self._buffer.ask(request)).starts

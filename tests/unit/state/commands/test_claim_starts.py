@@ -12,7 +12,7 @@ from raftsched.model.limits import AT_MOST_ONCE_GRACE_MAX_MS, HOUR_MS
 from raftsched.state.merging import divide
 from raftsched.state.results import Leased, Renewed, StartsClaimed
 from raftsched.v1.worker_pb2 import StartOutcome
-from tests.unit.state.rules.executions.test_at_most_once import TTL_MS, states, tick_at
+from tests.unit.state.support.absences import TTL_MS, states, tick_at
 from tests.unit.state.support.machines import START_MS, Node
 
 FIRST, AGAIN = StartOutcome(is_granted=True), StartOutcome(is_granted=True, had_begun=True)

@@ -1,4 +1,3 @@
-from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -9,15 +8,13 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField, LeaseOver
 from raftsched.model.limits import HOUR_MS, MINUTE_MS, STOP_WAIT_MAX_MS
 from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, SHUTDOWN_CLASS
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.results import KeyClaimed, Leased, LeaseEnded, Renewed
 from raftsched.store import keys
 from raftsched.store.executions import shared_attempts
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
+from tests.unit.state.support.absences import TTL_MS, states, tick_at
 from tests.unit.state.support.machines import QUEUE, START_MS, Node, minute, minutely
 from tests.unit.state.support.updates import update
-
-TTL_MS = 10_000
 
 
 def start_claim(token: int, execution: int) -> command_pb2.ClaimKey:
@@ -30,16 +27,6 @@ def begin(node: Node, **settings: object) -> tuple[int, int, int]:
     leased = node.run(session, at_most_once=True, **settings)
     assert node.want(KeyClaimed, start_claim(leased.token, leased.executions[0])).claimed
     return session, leased.token, leased.executions[0]
-
-
-def tick_at(node: Node, now_ms: int) -> None:
-    node.now_ms = now_ms
-    node.tick()
-    node.check()
-
-
-def states(node: Node, executions: Sequence[int]) -> list[str]:
-    return [ExecutionState(node.state_of(execution)).name for execution in executions]
 
 
 def lease_a_tick(node: Node, **settings: object) -> tuple[int, int, Leased]:
