@@ -14,6 +14,9 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `sends.py`            | the request ids that keep a tick or a chord from being sent twice    |
 |                 | `messages.py`         | a message as a payload                                               |
 |                 | `large_values.py`     | a message or a result that is split over several keys                |
+|                 | `large_messages.py`   | sending a message whose body no payload can hold                     |
+|                 | `body_registry.py`    | the records by which such bodies are deleted again                   |
+|                 | `bindings.py`         | the bindings of queues to exchanges, which the cluster keeps         |
 |                 | `broadcasts.py`       | listening for control commands, their replies and events             |
 |                 | `revokes.py`          | the stored form of a revoke                                          |
 |                 | `refusals.py`         | the releases and settings that are refused                           |
@@ -26,7 +29,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `helper.py`           | starting the helper process; `protocol.py` has what the two say      |
 |                 | `beat/entries.py`     | reading `beat_schedule`, and sending the task of a tick              |
 |                 | `beat/translation.py` | Celery's schedules as the cluster's                                  |
-| the helper      | `helper_process/`     | the session, the leases, and the relay of broadcasts                 |
+| the helper      | `helper_process/`     | the session, the leases, large bodies, and the relay of broadcasts   |
 |                 | `beat/ticks.py`       | registering the schedules, and taking their ticks                    |
 | `celery beat`   | `beat/service.py`     | sending only under the lease, and only what has no schedule          |
 |                 | `beat/gaps.py`        | the runs that an entry's schedule does not cover                     |

@@ -36,6 +36,7 @@ from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
 from raftsched.model import levels, limits
 from raftsched.v1.access_pb2 import WhoAmIRequest, WhoAmIResponse
+from raftsched.v1.job_pb2 import CreateJobRequest
 
 if TYPE_CHECKING:
     import grpc
@@ -75,6 +76,8 @@ class Broker:
         # Until this monotonic time, sends omit the settings of level 6. Threads share it without a lock, because a
         # wrong value costs only a second call, or one job's settings.
         self._downgrades_until_s = 0.0
+        # The highest cluster level that a node has reported.
+        self._level = 0
 
     @property
     def apps(self) -> list[Celery]:
@@ -87,9 +90,16 @@ class Broker:
         except Unauthenticated as error:
             error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
             raise
+        self._level = max(self._level, level)
         # A node with an empty disk reports the first level until it has read the log.
         is_earlier = level < levels.FIFO_JOBS and level != levels.FIRST
         self._downgrades_until_s = time.monotonic() + _LEVEL_RECHECK_S if is_earlier else 0.0
+
+    def may_have_key_values(self) -> bool:
+        """False if the cluster is known to be below level 6. A node would take seconds to refuse a call for values."""
+        if self._level < levels.KEY_VALUES:
+            self.check_connection()
+        return self._level >= levels.KEY_VALUES or self._level == levels.FIRST
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
@@ -102,16 +112,19 @@ class Broker:
     def cluster_level(self) -> int:
         return self._call(lambda client: client.status()).level
 
-    def send(self, message: Message, queue: str, request_id: str) -> bool:
-        """Creates the message's job, once for each `request_id`. Returns False if another message has used that id."""
+    def request_for(self, message: Message, queue: str, request_id: str, reference: str = "") -> CreateJobRequest:
+        """Returns the request that creates the message's job; see `jobs.create_request`."""
         task = message["headers"].get("task")
         rate_per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
-        request = jobs.create_request(message, self.options, queue, rate_per_s, request_id)
+        return jobs.create_request(message, self.options, queue, rate_per_s, request_id, reference)
+
+    def create(self, request: CreateJobRequest) -> int | None:
+        """Creates a job, and returns its id. Returns None if another message has used the request id."""
         if time.monotonic() < self._downgrades_until_s:
             jobs.downgrade(request)
         while True:
             try:
-                self._call(lambda client: client._create(request, id_only=True), ClientPart, is_patient=True)
+                created = self._call(lambda client: client._create(request, id_only=True), ClientPart, is_patient=True)
             except NodeTooOld:
                 if not jobs.downgrade(request):
                     raise
@@ -119,9 +132,9 @@ class Broker:
             except IdempotencyConflict:
                 # An earlier try of this send may have been accepted before the level rose.
                 if not jobs.downgrade(request):
-                    return False
+                    return None
             else:
-                return True
+                return created.job.id
 
     def _rate_limit(self, task_name: str) -> float:
         """Returns a task's `rate_limit` in tasks per second, or 0."""
@@ -144,6 +157,17 @@ class Broker:
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
         return self._call(lambda client: client.read_keys(keys, wait=wait_s), KeyValueCalls, is_patient=True)
+
+    def members(self, set_name: str) -> list[tuple[str, bytes]]:
+        """Returns the names and values of a set's members, linearizably."""
+        from raftsched.client.calls.key_value_calls import KeyValueCalls
+
+        async def read(client: "Client") -> list[tuple[str, bytes]]:
+            # The threadless client's listings yield whole pages, and those of a part single members.
+            listing: Any = client.set_members(set_name, linearizable=True)
+            return [one async for item in listing for one in ([item] if isinstance(item, tuple) else item)]
+
+        return self._call(read, KeyValueCalls, is_patient=True)
 
     def publish(self, topic: str, data: bytes) -> None:
         """Sends a broadcast. A worker leaves that to its helper, so that an outage does not block its event loop."""

@@ -149,6 +149,8 @@ class Intake:
         self._unconfirmed: dict[Lease, Outcome] = {}
         # The pool's processes are forked later, and inherit the lock on this record.
         self._record = _blank_record()
+        # The parts of a large body whose job the helper has yet to pass on.
+        self._parts: dict[Lease, list[bytes]] = {}
         # Work for the main loop, and the sockets that wake it.
         self._posted: deque[Callable[[], None]] = deque()
         self._wake_reader, self._wake_writer = socket.socketpair()
@@ -261,7 +263,7 @@ class Intake:
         assert self._helper is not None
         if self._hub is not None:
             self._hub.remove(self._helper.fileno())
-        status, self._helper = self._helper.close(), None
+        status, self._helper, self._parts = self._helper.close(), None, {}
         return status
 
     def _replace_helper(self) -> None:
@@ -397,6 +399,12 @@ class Intake:
     def _on_session(self, welcome: bytes) -> None:
         self._welcome = welcome
 
+    def _on_part(self, lease: Lease, data: bytes | None) -> None:
+        if data is None:
+            self._parts.pop(lease, None)
+        else:
+            self._parts.setdefault(lease, []).append(data)
+
     def _on_leased(
         self,
         lease: Lease,
@@ -408,7 +416,8 @@ class Intake:
         sent_s: float,
     ) -> None:
         try:
-            delivery = Delivery(lease, messages.decode(payload), not attempts_left, start_key)
+            message = messages.decode(payload, self._parts.pop(lease, ()))
+            delivery = Delivery(lease, message, not attempts_left, start_key)
             messages.limit_eta(delivery.message, scheduled_for)
         except ValueError as error:
             self._report(lease, internals.failure(End.DEAD_LETTER, error))

@@ -36,14 +36,24 @@ _LEVEL_6_FIELDS = ("fifo", "at_most_once", "at_most_once_grace")
 _UNLIMITED_CONCURRENCY = 1_000_000
 
 
+class NeedsParts(Exception):
+    """The message is too large for a payload."""
+
+
 def create_request(
-    message: Message, options: Options, queue: str, rate_per_s: float, request_id: str
+    message: Message, options: Options, queue: str, rate_per_s: float, request_id: str, reference: str = ""
 ) -> CreateJobRequest:
-    """`rate_per_s` is the shared rate limit, or 0. Raises InvalidField."""
+    """`rate_per_s` is the shared rate limit, or 0. `reference` replaces the body. Raises InvalidField or NeedsParts."""
     message = hiding.keep_hidden_in_retry(message)
     message = hiding.without_reprs(message) if options.hide_arguments else message
     is_hidden = options.hide_arguments or hiding.has_hidden_arguments(message)
-    headers, (payload, content_type) = message["headers"], messages.encode(message, is_hidden=is_hidden)
+    if reference:
+        payload, content_type = messages.encode_apart(message, reference)
+    else:
+        payload, content_type = messages.encode(message, is_hidden=is_hidden)
+        if len(payload) > limits.PAYLOAD_MAX_BYTES:
+            raise NeedsParts
+    headers = message["headers"]
     task, task_id = headers.get("task"), str(headers.get("id") or "")
     job = Job(
         namespace=options.namespace,

@@ -1,26 +1,29 @@
 """Stores a kombu message as the payload of a job or the data of a broadcast.
 
 The payload is a JSON object, so that the dashboard can show and search it. It begins with the task's id and arguments,
-which a list of jobs previews. The body follows the first line break, in one of three forms:
+which a list of jobs previews. The body follows the first line break, in one of four forms:
 
     {"headers":{"id":"…","argsrepr":"(1, 2)",…},"properties":{…},…     and then
     ,⏎"body":[[1, 2], {}, …]}     a JSON body, unchanged
     ,⏎"base64":"gASV…"}           any other small body, such as a pickle
     }⏎ and the bytes              any other large body, since base64 would add a third
+    ,⏎"parts":"…"}                the reference to a body that no payload can hold; see large_messages.py
 
-A body with hidden arguments never has the first form, and has the last only after compression. That is no encryption.
+A body with hidden arguments never has the first form, and has the third only after compression. That is no encryption.
 
 Only a Celery worker decodes a body, after it has checked `accept_content`.
 """
 
 import base64
 import json
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 from kombu import compression
 from kombu.utils import json as kombu_json
 
+from raftsched.celery.body_registry import PARTS_FIELD
 from raftsched.celery.protocol import CONTENT_TYPE
 from raftsched.client.errors import InvalidField
 
@@ -36,15 +39,12 @@ _JSON_CONTENT_TYPE = f"{CONTENT_TYPE}+json"
 
 def encode(message: Message, *, is_hidden: bool = False) -> tuple[bytes, str]:
     """Returns the payload and its content type. With `is_hidden`, previews and searches cannot read the body."""
-    body, headers = message["body"], message["headers"]
-    body = body.encode(errors="surrogatepass") if isinstance(body, str) else bytes(body)
+    body, headers = body_of(message), message["headers"]
     base64_max_bytes = _HIDDEN_BASE64_MAX_BYTES if is_hidden else _BASE64_MAX_BYTES
     if is_hidden and len(body) > base64_max_bytes and not headers.get("compression"):
         body, method = compression.compress(body, "zlib")
         headers = headers | {"compression": method}
-    fields = {"headers": {name: headers[name] for name in _FIRST_HEADERS if name in headers} | headers}
-    fields |= {name: value for name, value in message.items() if name not in ("headers", "body")}
-    head: bytes = _encode_json(fields).encode()
+    head = _head(message, headers)
     if message["content-type"] == "application/json" and not (is_hidden or headers.get("compression")):
         return b"%b,\n%b%b}" % (head[:-1], _JSON_BODY, body), _JSON_CONTENT_TYPE
     if len(body) <= base64_max_bytes:
@@ -52,10 +52,33 @@ def encode(message: Message, *, is_hidden: bool = False) -> tuple[bytes, str]:
     return b"%b\n%b" % (head, body), CONTENT_TYPE
 
 
-def decode(payload: bytes) -> Message:
-    """Returns the message. Raises ValueError if the payload has none of the forms, as after a careless edit."""
+def encode_apart(message: Message, reference: str) -> tuple[bytes, str]:
+    """Like `encode`, but the payload has a reference instead of the body."""
+    head = _head(message, message["headers"])
+    return b'%b,\n%b"%b"}' % (head[:-1], PARTS_FIELD, reference.encode()), _JSON_CONTENT_TYPE
+
+
+def body_of(message: Message) -> bytes:
+    body = message["body"]
+    return body.encode(errors="surrogatepass") if isinstance(body, str) else bytes(body)
+
+
+def _head(message: Message, headers: dict[str, Any]) -> bytes:
+    fields = {"headers": {name: headers[name] for name in _FIRST_HEADERS if name in headers} | headers}
+    fields |= {name: value for name, value in message.items() if name not in ("headers", "body")}
+    head: bytes = _encode_json(fields).encode()
+    return head
+
+
+def decode(payload: bytes, parts: Sequence[bytes] = ()) -> Message:
+    """Returns the message. `parts` are those of its body, if the payload has only a reference.
+
+    Raises ValueError if the payload has none of the forms, as after a careless edit.
+    """
     head, _, rest = payload.partition(b"\n")
-    if head.endswith(b",") and rest.startswith(_JSON_BODY) and rest.endswith(b"}"):
+    if parts:
+        message, body = kombu_json.loads(head[:-1] + b"}"), b"".join(parts)
+    elif head.endswith(b",") and rest.startswith(_JSON_BODY) and rest.endswith(b"}"):
         message, body = kombu_json.loads(head[:-1] + b"}"), rest[len(_JSON_BODY) : -1]
     elif head.endswith(b"}") and rest.strip():
         message, body = kombu_json.loads(head), rest

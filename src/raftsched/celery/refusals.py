@@ -5,6 +5,7 @@ import re
 import celery
 from celery import Celery
 from kombu import Queue
+from kombu.common import Broadcast
 
 from raftsched import system
 from raftsched.client.errors import InvalidField, NodeTooOld
@@ -45,7 +46,10 @@ def check_app(app: Celery) -> None:
 def _check_queue(queue: Queue) -> None:
     field = f"task_queues[{queue.alias or queue.name!r}]"
     for exchange in (queue.exchange, *(binding.exchange for binding in queue.bindings)):
-        check_exchange_type(getattr(exchange, "type", "direct"), field)
+        check_exchange_type(exchange_type := getattr(exchange, "type", "direct"), field)
+        if exchange_type == "fanout" and (isinstance(queue, Broadcast) or queue.auto_delete or queue.exclusive):
+            message = "is a broadcast queue, but a task runs on one worker: give each receiver a lasting, named Queue"
+            raise InvalidField(message, field=field)
     refused = [name for name in _QUEUE_LIMITS if getattr(queue, name) is not None]
     refused += [name for name in queue.queue_arguments or () if name not in _HONOURED_QUEUE_ARGUMENTS]
     if refused:
@@ -53,9 +57,8 @@ def _check_queue(queue: Queue) -> None:
 
 
 def check_exchange_type(exchange_type: str, field: str) -> None:
-    if exchange_type not in ("direct", "topic"):
-        message = f"has a {exchange_type} exchange, but a task runs on one worker: use a direct or topic exchange"
-        raise InvalidField(message, field=field)
+    if exchange_type not in ("direct", "topic", "fanout"):
+        raise InvalidField(f"has a {exchange_type} exchange: use a direct, topic or fanout exchange", field=field)
 
 
 def check_worker(app: Celery, pool: object) -> None:

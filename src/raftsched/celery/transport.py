@@ -14,9 +14,11 @@ from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
 from raftsched.celery import broadcasts, joining, messages, refusals, revokes, sends
+from raftsched.celery.bindings import QueueBinding, bindings_for, digest
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.declarations import LazyDeclaration
+from raftsched.celery.jobs import NeedsParts
 from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, kombu_options, read_options
 from raftsched.client.errors import InvalidField, PermissionDenied
@@ -26,8 +28,10 @@ logger = logging.getLogger(__name__)
 
 # kombu passes the same properties again when it retries a send. This one keeps the request id between the tries.
 _REQUEST_ID = "raftsched_request_id"
+# This one keeps the queues, so that all tries have the same.
+_ROUTE = "raftsched_route"
 # A message that is moved from another broker still says how that broker has encoded its body.
-_NOT_STORED = (_REQUEST_ID, "body_encoding")
+_NOT_STORED = (_REQUEST_ID, _ROUTE, "body_encoding")
 
 
 class Consumer(NamedTuple):
@@ -55,14 +59,22 @@ class Feed(Protocol):
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
-    """kombu's base class keeps the exchanges and bindings, which are known only to this connection."""
+    """kombu's base class keeps the exchanges, which only this connection knows. bindings.py keeps the bindings."""
 
     connection: "Transport"
     supports_fanout = True
     body_encoding = None
     from_transport_options = ()
+    # kombu declares a message's queue between `prepare_message` and `basic_publish`.
+    _is_publishing = False
+
+    def prepare_message(self, *args: object, **options: object) -> Message:
+        message: Message = super().prepare_message(*args, **options)
+        self._is_publishing = True
+        return message
 
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_options: object) -> None:
+        self._is_publishing = False
         properties = message["properties"]
         properties["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         if self.connection.is_broadcast(exchange):
@@ -73,28 +85,45 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             new_id = sends.next_request_id(self.connection.broker.request_ids.new)
             properties |= {_REQUEST_ID: new_id, revokes.SENT_PROPERTY: time.time()}
         stored = message | {"properties": {name: one for name, one in properties.items() if name not in _NOT_STORED}}
-        for number, queue in enumerate(self._route(exchange, routing_key)):
-            request_id = f"{properties[_REQUEST_ID]}/{number}"
-            if not self.connection.broker.send(stored, queue, request_id) and sends.is_first():
-                self.connection.broker.send(stored, queue, f"{request_id}/{properties[revokes.SENT_PROPERTY]}")
+        if _ROUTE not in properties:
+            properties[_ROUTE] = self._route(exchange, routing_key)
+        for queue, suffix in properties[_ROUTE].items():
+            request_id = f"{properties[_REQUEST_ID]}/{suffix}"
+            if not self._send(stored, queue, request_id) and sends.is_first():
+                self._send(stored, queue, f"{request_id}/{properties[revokes.SENT_PROPERTY]}")
         request_ids.succeeded(properties[_REQUEST_ID])
 
-    def _route(self, exchange: str, routing_key: str) -> list[str]:
-        """Returns the queues of a message. Other brokers drop a message that has none, and this one raises."""
+    def _send(self, message: Message, queue: str, request_id: str) -> bool:
+        """Creates the message's job, once for each `request_id`. Returns False if another message has used that id."""
+        broker = self.connection.broker
+        try:
+            return broker.create(broker.request_for(message, queue, request_id)) is not None
+        except NeedsParts:
+            from raftsched.celery import large_messages
+        return large_messages.send(broker, message, queue, request_id)
+
+    def _route(self, exchange: str, routing_key: str) -> dict[str, str]:
+        """Returns the queues of a message, each with the suffix of its request id.
+
+        Other brokers drop a message that has no queue, and this one raises.
+        """
         if not exchange:
-            return [routing_key]
-        for app in self.connection.broker.apps:
-            for queue in list(app.amqp.queues.values()):
-                if queue.name not in self.state.queue_index:
-                    queue(self).declare()
-        queues = set()
+            return {routing_key: "0"}
         if exchange in self.state.exchanges:
             refusals.check_exchange_type(self.state.exchanges[exchange]["type"], f"exchange {exchange!r}")
-            queues = self.typeof(exchange).lookup(self.get_table(exchange), exchange, routing_key, None)
-        if not queues:
+        bound = self.connection.bindings.of_exchange(exchange)
+        if not (queues := sorted({one.queue for one in bound if self._matches(one, routing_key)})):
             message = f"{routing_key!r} leads to no queue of the exchange {exchange!r}: add one to task_queues"
             raise InvalidField(message, field="routing_key")
-        return sorted(queues)
+        if self.connection.broker.may_have_key_values():
+            # Another process may repeat this send after the bindings have changed.
+            return {queue: digest(queue) for queue in queues}
+        return {queue: str(number) for number, queue in enumerate(queues)}
+
+    def _matches(self, binding: QueueBinding, routing_key: str) -> bool:
+        kind = self.exchange_types[binding.exchange_type]
+        row = kind.prepare_bind(binding.queue, binding.exchange, binding.routing_key, None)
+        return bool(kind.lookup([row], binding.exchange, routing_key or "", None))
 
     def _broadcast(self, message: Message, exchange: str, routing_key: str) -> None:
         broker, exchange_type = self.connection.broker, self.typeof(exchange).type
@@ -103,17 +132,42 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         broker.publish(broadcasts.topic_of(exchange, exchange_type, routing_key), messages.encode(message)[0])
 
     def queue_bind(
-        self, queue: str, exchange: str = "", routing_key: str = "", arguments: object = None, **options: object
+        self, queue: str, exchange: str = "", routing_key: str = "", arguments: object = None, **_options: object
     ) -> None:
         if not self.connection.is_broadcast(exchange):
-            super().queue_bind(queue, exchange, routing_key, arguments, **options)
+            binding = self._binding(queue, exchange, routing_key)
+            if self._is_publishing and binding.exchange_type == "direct":
+                # Celery's usual send declares such a binding and does not use it, so it must cost no call.
+                self.connection.bindings.note(binding)
+            else:
+                self.connection.bindings.bind(binding)
             return
         kind = self.typeof(exchange)
         _, pattern, _ = kind.prepare_bind(queue, exchange, routing_key, arguments)
         self.connection.listener.bind(Binding(queue, broadcasts.topic_of(exchange, kind.type, routing_key), pattern))
 
-    def _queue_bind(self, *_binding: object) -> None:
-        """The base class calls this to store a binding in the broker."""
+    def queue_unbind(
+        self, queue: str, exchange: str = "", routing_key: str = "", *_: object, **_options: object
+    ) -> None:
+        if not self.connection.is_broadcast(exchange):
+            self.connection.bindings.unbind(self._binding(queue, exchange, routing_key))
+
+    def _binding(self, queue: str, exchange: str, routing_key: str) -> QueueBinding:
+        """An exchange that this connection has not declared has the type of its other bindings, or is direct."""
+        exchange = exchange or "amq.direct"
+        if exchange in self.state.exchanges:
+            exchange_type = self.state.exchanges[exchange]["type"]
+        else:
+            exchange_type = next(
+                (one.exchange_type for one in self.connection.bindings.of_exchange(exchange)), "direct"
+            )
+        refusals.check_exchange_type(exchange_type, f"exchange {exchange!r}")
+        return QueueBinding(queue, exchange, exchange_type, routing_key or "")
+
+    def exchange_delete(self, exchange: str, *_: object, **_options: object) -> None:
+        if not self.connection.is_broadcast(exchange):
+            self.connection.bindings.unbind_exchange(exchange)
+        self.state.exchanges.pop(exchange, None)
 
     def queue_declare(
         self, queue: str = "", passive: bool = False, **options: object
@@ -137,8 +191,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def queue_delete(self, queue: str, if_empty: bool = False, **_options: object) -> None:
         if self.connection.listener.has_queue(queue):
             self.connection.listener.delete(queue)
-        elif not if_empty:
-            self.queue_purge(queue)
+        elif not (if_empty and self._size(queue)):
+            self.connection.bindings.unbind_queue(queue)
+            if not if_empty:
+                self.queue_purge(queue)
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], object], consumer_tag: str, **_options: object
@@ -198,7 +254,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         url = client.hostname or ""
         self.broker = broker_for(url, read_options(url, client.transport_options, client.ssl))
         client.transport_options = {**client.transport_options, **kombu_options(url)}
-        self.listener = Listener(self.broker)
+        self.listener, self.bindings = Listener(self.broker), bindings_for(self.broker)
         # By queue.
         self.consumers: dict[str, Consumer] = {}
         # Set on the main connection of a Celery worker. Only that connection can consume jobs.

@@ -7,13 +7,15 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from kombu import Exchange, Queue
 
 from raftsched.celery.refusals import SUPPORTED_RELEASES
+from raftsched.client.errors import InvalidField
 from raftsched.model.levels import HIGHEST
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.processes import ROOT
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FOURTH
+from tests.released.releases import FOURTH, RELEASES
 from tests.waiting import until
 
 
@@ -65,3 +67,23 @@ def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
         shop.start_worker()
         names = [shop.get(result) for result in results]
         assert shop.starts == dict.fromkeys(names, 1)
+
+
+@pytest.mark.soak
+def test_level_5_keeps_bindings_in_their_process_and_refuses_large_messages(
+    new_shop: NewShop, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with closing(MixedCluster(tmp_path / "cluster", nodes=1)) as cluster:
+        cluster.start_all(RELEASES[4].python)
+        shop = new_shop(cluster)
+        with shop.app.connection_for_write() as connection:
+            Queue("billing", Exchange("events", "topic"), "order.#")(connection.default_channel).declare()
+        assert "'billing' to the exchange 'events' cannot be shared" in caplog.text
+        assert len(shop.jobs(shop.send("add", 1, 1, exchange="events", routing_key="order.placed").id)) == 1
+        with pytest.raises(InvalidField, match="below cluster level 6"):
+            shop.send("echo", "x" * (5 << 20))
+
+        cluster.replace(1, NEW)
+        cluster.wait_level(HIGHEST)
+        assert len(shop.jobs(shop.send("add", 1, 1, exchange="events", routing_key="order.placed").id)) == 1
+        assert len(shop.jobs(shop.send("echo", "x" * (5 << 20)).id)) == 1

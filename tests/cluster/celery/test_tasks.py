@@ -73,9 +73,9 @@ def test_any_serializer_and_size_arrives_unchanged(served: Shop, options: dict[s
     assert served.get(served.send("echo", text, **options)) == text
 
 
-def test_too_large_an_argument_is_refused_by_the_send(served: Shop) -> None:
+def test_too_large_a_header_is_refused_by_the_send(served: Shop) -> None:
     with pytest.raises(InvalidField, match="payload"):
-        served.send("echo", "x" * (5 << 20))
+        served.send("echo", "x", headers={"note": "x" * (5 << 20)})
 
 
 async def test_native_tasks_share_a_queue_with_celery(served: Shop) -> None:

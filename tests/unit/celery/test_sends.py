@@ -38,7 +38,7 @@ def test_a_message_names_its_job() -> None:
 
 async def test_a_failed_send_is_repeated_with_its_request_id(node: JobsNode, broker: Broker) -> None:
     node.script.append(refusal(grpc.StatusCode.UNAVAILABLE, "NO_QUORUM"))
-    await asyncio.to_thread(broker.send, MESSAGE, "mail", "first")
+    await asyncio.to_thread(broker.create, broker.request_for(MESSAGE, "mail", "first"))
     assert ({request.request_id for request in node.requests}, len(node.jobs)) == ({"first"}, 1)
     assert len(node.requests) >= 2
 
@@ -46,5 +46,5 @@ async def test_a_failed_send_is_repeated_with_its_request_id(node: JobsNode, bro
 async def test_a_refusal_reaches_the_caller(node: JobsNode, broker: Broker) -> None:
     node.script.append(refusal(grpc.StatusCode.PERMISSION_DENIED, "PERMISSION_DENIED"))
     with pytest.raises(PermissionDenied):
-        await asyncio.to_thread(broker.send, MESSAGE, "mail", "first")
+        await asyncio.to_thread(broker.create, broker.request_for(MESSAGE, "mail", "first"))
     assert not node.jobs

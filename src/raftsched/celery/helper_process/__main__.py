@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftsched.celery.beat.ticks import Ticks
+from raftsched.celery.helper_process.bodies import Bodies
 from raftsched.celery.helper_process.leases import Leases
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.relay import Relay
@@ -60,9 +61,10 @@ async def _serve_configured(parent: Parent, options: Options, setup: Setup) -> N
     async with Client(
         options.addresses, options.namespace, timeout_s=_CALL_TIMEOUT_S, credentials=credentials, token=options.token
     ) as client:
-        leases, relay, ticks = Leases(parent, worker, client), Relay(parent, client), Ticks(parent.call, worker)
+        bodies, relay, ticks = Bodies(parent, client), Relay(parent, client), Ticks(parent.call, worker)
+        leases = Leases(parent, worker, client, bodies)
         parent.dispatch_to(leases, relay, ticks)
-        duties = [asyncio.create_task(duty) for duty in (leases.run(), relay.run(), ticks.run())]
+        duties = [asyncio.create_task(duty) for duty in (leases.run(), relay.run(), ticks.run(), bodies.run())]
         try:
             awaited: list[asyncio.Future[Any]] = [parent.ended, *duties]
             while parent.is_alive():

@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from raftsched.celery.body_registry import reference_in
+from raftsched.celery.helper_process.bodies import Bodies
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.worker import HelperWorker
 from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, RETURNED, WORKER_LOST_CLASS, End, Lease, Outcome
@@ -59,8 +61,9 @@ class Leases:
     The SDK then sees to it that the cluster does not store the claim without them (client/worker/own_starts.py).
     """
 
-    def __init__(self, parent: Parent, worker: HelperWorker, client: Client) -> None:
+    def __init__(self, parent: Parent, worker: HelperWorker, client: Client, bodies: Bodies) -> None:
         self._parent = parent
+        self._bodies = bodies
         self._worker = worker
         self._client = client
         self._held: dict[Lease, _Held] = {}
@@ -179,12 +182,14 @@ class Leases:
         return False
 
     async def _carry(self, context: Context, payload: bytes) -> str | None:
-        lease = (context.execution_id, context.token)
+        lease, reference = (context.execution_id, context.token), reference_in(payload)
         if (held := self._held.get(lease)) is not None:
             self._resuming.remove(held)
             self._reconfigure()
         else:
             await self._worker.update_record()
+            if reference is not None and (refusal := await self._bodies.pass_on(lease, reference)):
+                return await self._report(context, _Held(), refusal)
             self._held[lease] = held = self._pass_on(lease, context, payload)
         held.context.set_result(context)
         try:
@@ -193,6 +198,8 @@ class Leases:
             del self._held[lease]
             self._ending.discard(held)
             held.is_over.set()
+            if reference is not None:
+                self._bodies.ended(reference, context.job_id)
             for task in filter(None, (held.claim, held.notice)):
                 task.cancel()
 
