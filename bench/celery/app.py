@@ -20,9 +20,11 @@ _WORKER = int(os.environ.get("BENCH_WORKER", "0"))
 _TASK_S = float(os.environ.get("BENCH_TASK_MS", "0")) / 1_000
 
 app = Celery("bench", broker=os.environ["BENCH_URL"])
-app.conf.update(task_ignore_result=True, task_acks_late=bool(os.environ.get("BENCH_ACKS_LATE")))
-if app.conf.broker_url.startswith("raftsched:"):
-    app.conf.broker_transport = "raftsched.celery:Transport"
+app.conf.task_acks_late = bool(os.environ.get("BENCH_ACKS_LATE"))
+if os.environ.get("BENCH_RESULTS"):
+    app.conf.result_backend = app.conf.broker_url
+else:
+    app.conf.task_ignore_result = True
 
 
 @app.task(name="record")

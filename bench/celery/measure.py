@@ -38,9 +38,11 @@ class Load:
     concurrency: int = 2
     pool: str = "prefork"
     acks_late: bool = False
+    prefetch_multiplier: int = 4
+    stores_results: bool = False
     task_ms: float = 0.0
-    backlog: int = 10_000
-    senders: int = 20
+    backlog: int = 4_000
+    senders: int = 0
     send_s: float = 4.0
 
 
@@ -122,8 +124,10 @@ def measure_sends(broker: Broker, senders: int, seconds: float, directory: Path)
 
 def measure_drain(broker: Broker, load: Load, directory: Path) -> dict[str, Any]:
     """Fills the backlog, and measures the workers that drain it. Raises NoFigure if it was too short."""
+    # A task's message says whether its result is stored, so the senders need this setting too.
+    results = {"BENCH_RESULTS": "1" if load.stores_results else ""}
     with _group("sender", broker, directory) as group:
-        group.start(_APP, _FILLING_SENDERS, load.backlog)
+        group.start(_APP, _FILLING_SENDERS, load.backlog, **results)
         (sender,) = group.processes
         until(lambda: not sender.alive, "the backlog is filled", _DEADLINE_S)
         assert sender.exit_code == 0, sender.tail()
@@ -132,9 +136,11 @@ def measure_drain(broker: Broker, load: Load, directory: Path) -> dict[str, Any]
             group.start(
                 *("celery", f"--app={_APP}", "worker", f"--hostname=worker-{number + 1}@%h"),
                 *(f"--pool={load.pool}", f"--concurrency={load.concurrency}"),
+                f"--prefetch-multiplier={load.prefetch_multiplier}",
                 BENCH_WORKER=str(number),
                 BENCH_TASK_MS=str(load.task_ms),
                 BENCH_ACKS_LATE="1" if load.acks_late else "",
+                **results,
             )
         group.wait(lambda: group.count() >= _STEADY_FROM * load.backlog, "the workers have warmed up")
         group.wait(lambda: group.active() == load.workers or group.count() > load.backlog / 2, "all workers run tasks")
