@@ -28,11 +28,8 @@ _RETRY = RetryPolicy(
     jitter=0.5,
     backoff=BACKOFF_EXPONENTIAL,
 )
-# How long a finished job is kept by default, and one with hidden arguments. Redis drops a message at once, and its
-# result after a day.
-_KEEP_S, _KEEP_HIDDEN_S = 86_400, 60
-# A cluster below level 6 refuses these fields of a job.
-_LEVEL_6_FIELDS = ("fifo", "at_most_once", "at_most_once_grace")
+# How long a finished job with hidden arguments is kept by default. Other brokers drop a message at once.
+_KEEP_HIDDEN_S = 60
 _UNLIMITED_CONCURRENCY = 1_000_000
 
 
@@ -66,7 +63,7 @@ def create_request(
         labels=LABELS,
         retry=_RETRY,
     )
-    if keep_s := (_KEEP_HIDDEN_S if is_hidden else _KEEP_S) if options.keep_for is None else options.keep_for:
+    if keep_s := _KEEP_HIDDEN_S * is_hidden if options.keep_for is None else options.keep_for:
         job.retention.max_age.FromMilliseconds(round(keep_s * 1000))
     if 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable():
         job.labels[ID_LABEL] = task_id
@@ -82,8 +79,6 @@ def create_request(
 
 
 def downgrade(request: CreateJobRequest) -> bool:
-    """Clears the settings that need level 6, and returns whether the request had any."""
-    present = [field.name for field, _ in request.job.ListFields() if field.name in _LEVEL_6_FIELDS]
-    for name in present:
-        request.job.ClearField(name)
-    return bool(present)
+    """Clears `fifo`, which a cluster below level 6 refuses, and returns whether the request had it."""
+    was_fifo, request.job.fifo = request.job.fifo, False
+    return was_fifo

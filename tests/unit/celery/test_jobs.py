@@ -79,8 +79,8 @@ def test_hidden_arguments_reach_only_the_worker(
     assert json.loads(zlib.decompress(message["body"]) if is_compressed else message["body"]) == body
 
 
-@pytest.mark.parametrize(("query", "seconds"), [("", 86_400), ("keep_for=5", 5), ("keep_for=0", 0)])
-def test_a_finished_job_is_kept_for_a_day_by_default(query: str, seconds: int) -> None:
+@pytest.mark.parametrize(("query", "seconds"), [("", 0), ("keep_for=5", 5), ("keep_for=0", 0)])
+def test_a_finished_job_has_the_clusters_retention_by_default(query: str, seconds: int) -> None:
     assert job_of(query).retention.max_age.seconds == seconds
 
 
