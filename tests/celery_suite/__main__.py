@@ -1,4 +1,4 @@
-"""Runs Celery's own integration tests with Redis and with raftsched as the broker. Redis stores the results of both.
+"""Runs Celery's own integration tests with Redis and with raftsched, each as both broker and result backend.
 
     python -m tests.celery_suite
     python -m tests.celery_suite --broker raftsched -k revoked
@@ -26,9 +26,10 @@ from tests.cluster.processes import free_ports
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("tests", nargs="*", help="files or ids in Celery's sdist (test_tasks.py and test_canvas.py)")
+    parser.add_argument("tests", nargs="*", help="files or ids in Celery's sdist (those of suite.py)")
     parser.add_argument("-k", dest="keywords", default="", help="select tests by pytest's expression")
     parser.add_argument("--broker", choices=BROKERS, help="run on this broker only")
+    parser.add_argument("--backend", choices=BROKERS, default="raftsched", help="for the broker raftsched (itself)")
     parser.add_argument("--celery", default=importlib.metadata.version("celery"), help="Celery's version (%(default)s)")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3, 5), help="the size of each shard's cluster (1)")
     parser.add_argument("--shards", type=int, default=6, help="parallel pytest processes for each broker (6)")
@@ -51,7 +52,7 @@ def run(arguments: argparse.Namespace, suite: Suite, tests: list[str], directory
             for broker in results:
                 for index in range(shards):
                     own = directory / f"{broker}-{index + 1}"
-                    shard = Shard(suite, broker, arguments.nodes, arguments.timeout_s, own, stop)
+                    shard = Shard(suite, broker, arguments.backend, arguments.nodes, arguments.timeout_s, own, stop)
                     runs[pool.submit(shard.run, tests[index::shards])] = broker
             for done in as_completed(runs):
                 results[runs[done]] |= done.result()

@@ -9,6 +9,16 @@ from pathlib import Path
 # The file to which plugin.py appends the outcomes.
 OUTCOMES_VARIABLE = "RAFTSCHED_TEST_OUTCOMES"
 BROKERS = ("redis", "raftsched")
+_CHANNELS = "it lists Redis's channels, to see the subscriptions of the backend"
+# These tests look into Redis for the backend's own data, so they are skipped where raftsched stores the results.
+ONLY_FOR_REDIS = {
+    "t/integration/test_canvas.py::test_chord::test_chord_on_error": "it reads the chord's sorted set from Redis",
+    "t/integration/test_canvas.py::test_chord::test_redis_subscribed_channels_leak": _CHANNELS,
+    **{
+        f"t/integration/test_tasks.py::test_task_redis_result_backend::test_asyncresult_{name}": _CHANNELS
+        for name in ("forget_cancels_subscription", "get_cancels_subscription")
+    },
+}
 
 
 class Outcome(StrEnum):
@@ -44,7 +54,8 @@ def differences(results: Results) -> list[str]:
     redis, raftsched = (
         {test for test, result in results[broker].items() if result.outcome is Outcome.PASSED} for broker in BROKERS
     )
-    return sorted(redis - raftsched)
+    excused = {test for test in redis & ONLY_FOR_REDIS.keys() if results["raftsched"][test].outcome is Outcome.SKIPPED}
+    return sorted(redis - raftsched - excused)
 
 
 def report(results: Results) -> Iterator[str]:
@@ -59,6 +70,9 @@ def report(results: Results) -> Iterator[str]:
                 yield f"\n{result.outcome} on {broker}: {test}\n  {result.log}"
             elif result.tries > 1:
                 yield f"\n{result.outcome} on {broker} at try {result.tries}: {test}"
+    for test, reason in ONLY_FOR_REDIS.items():
+        if (own := results.get("raftsched", {}).get(test)) and own.outcome is Outcome.SKIPPED:
+            yield f"\nonly for Redis, because {reason}: {test}"
     if len(results) > 1:
         different = differences(results)
         yield f"\nTests that pass on Redis but not on raftsched: {len(different)}"

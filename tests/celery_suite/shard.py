@@ -35,6 +35,8 @@ class Shard:
 
     suite: Suite
     broker: str
+    # Where the broker raftsched has its results stored: "raftsched" or "redis".
+    backend: str
     nodes: int
     timeout_s: float
     directory: Path
@@ -95,7 +97,7 @@ class Shard:
 
     @contextmanager
     def _servers(self, directory: Path) -> Iterator[dict[str, str]]:
-        """Runs the result backend and the broker, and yields the variables by which the suite finds them."""
+        """Runs the servers, and yields the variables by which the suite finds them. Its tasks keep notes in Redis."""
         with ExitStack() as stack:
             redis = stack.enter_context(closing(Redis(directory / "redis", "--appendonly", "no")))
             broker_url = redis.url
@@ -105,7 +107,7 @@ class Shard:
                 broker_url = "raftsched://" + "/".join(cluster.addresses.values())
             yield {
                 "TEST_BROKER": broker_url,
-                "TEST_BACKEND": redis.url,
+                "TEST_BACKEND": broker_url if self.backend == "raftsched" else redis.url,
                 "REDIS_HOST": "127.0.0.1",
                 "REDIS_PORT": str(redis.port),
             }

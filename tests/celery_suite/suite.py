@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from bench.compare.packages import python_packages, python_source
 from tests.cluster.processes import ROOT
 
-FILES = ("t/integration/test_tasks.py", "t/integration/test_canvas.py")
+# The other files test particular backends, or start their own brokers. Earlier releases lack some of these.
+FILES = tuple(f"t/integration/test_{name}.py" for name in ("tasks", "canvas", "group_chains", "inspect"))
 
 
 class CannotRun(Exception):
@@ -42,7 +43,8 @@ class Suite:
 
     def tests(self, selection: Sequence[str], keywords: str) -> list[str]:
         """Returns the ids of the tests that pytest selects, in the suite's order. Raises CannotRun."""
-        command = self.command("--collect-only", "--quiet", "-k", keywords, *(selection or FILES))
+        files = [name for name in FILES if (self._source / name).exists()]
+        command = self.command("--collect-only", "--quiet", "-k", keywords, *(selection or files))
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
         if done.returncode:
             raise CannotRun(f"no tests were collected:\n{done.stdout}")

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.celery_suite.outcomes import Outcome, Result, differences
+from tests.celery_suite.outcomes import ONLY_FOR_REDIS, Outcome, Result, differences
 
 
 def results(**outcomes: Outcome) -> dict[str, Result]:
@@ -14,3 +14,10 @@ def test_any_other_outcome_of_a_test_that_passes_on_redis_is_a_difference() -> N
     raftsched = results(both=Outcome.PASSED, skips=Outcome.SKIPPED, hangs=Outcome.TIMED_OUT, neither=Outcome.FAILED)
     assert differences({"redis": redis, "raftsched": raftsched}) == ["hangs", "skips"]
     assert differences({"raftsched": raftsched}) == ["hangs", "neither"]
+
+
+def test_a_listed_test_may_only_be_skipped() -> None:
+    skips, fails, *_ = ONLY_FOR_REDIS
+    redis = results(**{skips: Outcome.PASSED, fails: Outcome.PASSED})
+    raftsched = results(**{skips: Outcome.SKIPPED, fails: Outcome.FAILED})
+    assert differences({"redis": redis, "raftsched": raftsched}) == [fails]

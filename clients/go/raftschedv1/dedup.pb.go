@@ -794,7 +794,9 @@ type KeyWrite struct {
 	// Members without a position come last.
 	Position *uint32 `protobuf:"varint,8,opt,name=position,proto3,oneof" json:"position,omitempty"`
 	// Only for EXPECT.
-	Size          uint32 `protobuf:"varint,9,opt,name=size,proto3" json:"size,omitempty"`
+	Size uint32 `protobuf:"varint,9,opt,name=size,proto3" json:"size,omitempty"`
+	// Only for CLEAR. Unless it is 0, the write is ignored if the set has another generation.
+	Generation    uint64 `protobuf:"fixed64,10,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -888,6 +890,13 @@ func (x *KeyWrite) GetPosition() uint32 {
 func (x *KeyWrite) GetSize() uint32 {
 	if x != nil {
 		return x.Size
+	}
+	return 0
+}
+
+func (x *KeyWrite) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
 	}
 	return 0
 }
@@ -1529,7 +1538,7 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12.\n" +
 	"\x06writes\x18\x02 \x03(\v2\x16.raftsched.v1.KeyWriteR\x06writes\x12\x16\n" +
 	"\x06writer\x18\x03 \x01(\x06R\x06writer\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xad\x02\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xcd\x02\n" +
 	"\bKeyWrite\x12/\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x17.raftsched.v1.KeyActionR\x06action\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -1539,7 +1548,11 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\bis_final\x18\x06 \x01(\bR\aisFinal\x12\x19\n" +
 	"\bset_name\x18\a \x01(\tR\asetName\x12\x1f\n" +
 	"\bposition\x18\b \x01(\rH\x00R\bposition\x88\x01\x01\x12\x12\n" +
-	"\x04size\x18\t \x01(\rR\x04sizeB\v\n" +
+	"\x04size\x18\t \x01(\rR\x04size\x12\x1e\n" +
+	"\n" +
+	"generation\x18\n" +
+	" \x01(\x06R\n" +
+	"generationB\v\n" +
 	"\t_position\"V\n" +
 	"\x11WriteKeysResponse\x12+\n" +
 	"\x04sets\x18\x01 \x03(\v2\x17.raftsched.v1.SetStatusR\x04sets\x12\x14\n" +

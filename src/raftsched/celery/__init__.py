@@ -1,4 +1,4 @@
-"""Makes a cluster the broker of an unchanged Celery application; see docs/from-celery.md.
+"""Makes a cluster the broker and result backend of an unchanged Celery application; see docs/from-celery.md.
 
     broker_url = "raftsched://a:7100/b:7100/c:7100"
 
@@ -22,6 +22,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `refusals.py`         | the releases and settings that are refused                           |
 |                 | `joining.py`          | finding the workers and beats that use the transport                 |
 |                 | `sender_internals.py` | the undocumented parts of Celery that every process needs            |
+|                 | `results/`            | the result backend                                                   |
 |                 | `beat/names.py`       | the names of schedules, of their queue, and of beat's lease          |
 | `celery worker` | `bootstep.py`         | joining the worker's start, event loop and shutdown                  |
 |                 | `internals.py`        | all other use of Celery's undocumented parts                         |
@@ -40,22 +41,24 @@ The *helper process* is a child of the Celery worker that runs an ordinary `Work
 forks at any time, which gRPC does not survive, and its solo and gevent pools would block the heartbeats.
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from raftsched import system
 from raftsched.installation import needing_extra
 
 if TYPE_CHECKING:
+    from raftsched.celery.results.backend import Backend
     from raftsched.celery.transport import Transport
 
-__all__ = ["Transport"]
+__all__ = ["Backend", "Transport"]
+_MODULES = {"Backend": "results.backend", "Transport": "transport"}
 
 
 def __getattr__(name: str) -> Any:
     """The import is lazy, so that the helper process starts without Celery."""
-    if name != "Transport":
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # This is part of a first send, which a program may end with an alarm, and then repeat.
     with system.signals_deferred(), needing_extra("The Celery transport", "celery"):
-        from raftsched.celery.transport import Transport
-    return Transport
+        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

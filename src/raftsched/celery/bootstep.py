@@ -7,6 +7,7 @@ from celery import bootsteps
 from raftsched.celery import refusals
 from raftsched.celery.intake import Intake
 from raftsched.celery.internals import WorkerConsumer
+from raftsched.celery.results import backend
 
 
 class IntakeStep(bootsteps.StartStopStep):  # type: ignore[misc]
@@ -23,6 +24,7 @@ class IntakeStep(bootsteps.StartStopStep):  # type: ignore[misc]
     def start(self, consumer: WorkerConsumer) -> None:
         transport = consumer.connection.transport
         refusals.check_level(transport.broker.cluster_level())
+        backend.check_cluster(consumer.app)
         self._intake.attach(transport)
 
     def register_with_event_loop(self, _consumer: WorkerConsumer, hub: Any) -> None:

@@ -32,6 +32,7 @@ from raftsched.client.errors import (
     UnknownName,
 )
 from raftsched.client.tasks.connection import Calls, Connected, Part
+from raftsched.client.transport.failover import Limit, limited
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
 from raftsched.model import levels, limits
@@ -50,8 +51,9 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
-_TASK_PATIENCE_S = 600.0
+TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
+_READ_TIMEOUT_S = 10.0
 # While the cluster is below level 6, one send in this time finds out whether its level has risen.
 _LEVEL_RECHECK_S = 10.0
 
@@ -158,13 +160,29 @@ class Broker:
 
         return self._call(lambda client: client.read_keys(keys, wait=wait_s), KeyValueCalls, is_patient=True)
 
-    def members(self, set_name: str) -> list[tuple[str, bytes]]:
+    def wait_for_keys(self, versions: Mapping[str, int], wait_s: float, timeout_s: float) -> "dict[str, KeyValue]":
+        """Returns the keys that have changed, or raises BrokerUnavailable within `timeout_s` after the wait.
+
+        It bypasses the circuit breaker of sends, where a long poll could become the probe for which the others wait.
+        """
+        from raftsched.client.calls.key_value_calls import KeyValueCalls
+
+        async def read(client: "Client") -> "dict[str, KeyValue]":
+            with limited(Limit(min(timeout_s, _READ_TIMEOUT_S))):
+                return await client.read_keys(versions, wait=wait_s)
+
+        try:
+            return self._cluster._call(read, KeyValueCalls)
+        except Unavailable as error:
+            raise BrokerUnavailable(str(error)) from error
+
+    def members(self, set_name: str, generation: int = 0) -> list[tuple[str, bytes]]:
         """Returns the names and values of a set's members, linearizably."""
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
         async def read(client: "Client") -> list[tuple[str, bytes]]:
             # The threadless client's listings yield whole pages, and those of a part single members.
-            listing: Any = client.set_members(set_name, linearizable=True)
+            listing: Any = client.set_members(set_name, generation=generation, linearizable=True)
             return [one async for item in listing for one in ([item] if isinstance(item, tuple) else item)]
 
         return self._call(read, KeyValueCalls, is_patient=True)
@@ -223,17 +241,17 @@ class Broker:
 
         Without a `part`, the first call imports the whole Client.
         """
-        deadline_s, has_warned = time.monotonic() + _TASK_PATIENCE_S, False
+        deadline_s, has_warned = time.monotonic() + TASK_PATIENCE_S, False
         while True:
             try:
                 return self._cluster._send(calls, part=part)
             except (Unavailable, DisksNearlyFull) as error:
-                if not (is_patient and _is_in_task() and time.monotonic() < deadline_s):
+                if not (is_patient and is_in_task() and time.monotonic() < deadline_s):
                     if isinstance(error, DisksNearlyFull):
                         raise
                     raise BrokerUnavailable(str(error)) from error
                 if not has_warned:
-                    logger.warning("the task waits for the cluster, for up to %d s: %s", _TASK_PATIENCE_S, error)
+                    logger.warning("the task waits for the cluster, for up to %d s: %s", TASK_PATIENCE_S, error)
                     has_warned = True
             time.sleep(_RETRY_PAUSE_S)
 
@@ -245,5 +263,5 @@ async def _who_am_i(client: ClientPart) -> WhoAmIResponse:
     return await client._call(lambda stubs: stubs.access.WhoAmI, WhoAmIRequest())
 
 
-def _is_in_task() -> bool:
+def is_in_task() -> bool:
     return bool(current_task) and not (current_task.request.called_directly or current_task.request.is_eager)

@@ -615,6 +615,9 @@ def _settle_earlier_run(delivery: Delivery) -> Outcome | None:
         return internals.fail_as_lost(request, "the worker died while it had the task")
     if delivery.is_last_attempt:
         return internals.fail_as_lost(request, "the task was requeued too often")
+    if request.app.conf.worker_deduplicate_successful_tasks:
+        # Celery skips a task that has succeeded, and would not count it.
+        internals.count_again(request)
     return None
 
 

@@ -4,6 +4,7 @@ A new release of Celery is supported once this file has been checked against it,
 docs/testing.md. A process that only sends does not import this file, but sender_internals.py.
 """
 
+import logging
 import traceback
 import uuid
 from collections.abc import Callable, Mapping
@@ -14,11 +15,12 @@ from typing import Any
 from billiard.einfo import ExceptionInfo
 from celery import Celery, Task, beat, signals, states
 from celery.backends.base import DisabledBackend
-from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
+from raftsched.celery.results.backend import Backend
 from raftsched.client.messages.failure_reports import (
     LAST_ATTEMPT_CLASS,
     MAX_CLASSES,
@@ -26,6 +28,8 @@ from raftsched.client.messages.failure_reports import (
     class_names,
     truncate,
 )
+
+logger = logging.getLogger(__name__)
 
 # A celery.worker.request.Request: one message of a task, in the worker's main process.
 Request = Any
@@ -153,9 +157,7 @@ def fail_as_lost(request: Request, reason: str) -> Outcome:
     """Does what Celery does if a task's process has died: stores the failure, calls errbacks and ends the chord."""
     error = WorkerLostError(reason)
     if _has_stored_success(request):
-        if _can_count_again(request):
-            backend = request.task.backend
-            backend.on_chord_part_return(request._context, states.SUCCESS, backend.get_result(request.id))
+        count_again(request)
         forget(request)
         return SUCCEEDED
     if request.task.acks_late:
@@ -203,11 +205,19 @@ def _has_stored_success(request: Request) -> bool:
 
 
 def _can_count_again(request: Request) -> bool:
-    """Whether the task is a chord's member, and its backend ignores a second count. Only Redis does."""
-    backend = request.task.backend
+    """Whether the task is a chord's member, and its backend ignores a second count, as Redis's and ours do."""
+    if isinstance(backend := request.task.backend, Backend):
+        return bool(request.chord)
     # Before 5.7, Redis recognizes a repeat only by its serialized result.
     is_same_text = getattr(backend, "_chord_zset", False) and backend.serializer == "json"
     return bool(request.chord) and (_locks_chords(backend) or is_same_text)
+
+
+def count_again(request: Request) -> None:
+    """Counts a chord's member if it has stored its success."""
+    if _can_count_again(request) and _has_stored_success(request):
+        backend = request.task.backend
+        backend.on_chord_part_return(request._context, states.SUCCESS, backend.get_result(request.id))
 
 
 def _locks_chords(backend: Any) -> bool:
@@ -236,7 +246,7 @@ def send_callbacks_once(app: Celery) -> None:
 
 
 def _sending_callbacks_once(backend: Any) -> Any:
-    if hasattr(original := backend.on_chord_part_return, "is_repeatable"):
+    if hasattr(original := backend.on_chord_part_return, "is_repeatable") or isinstance(backend, Backend):
         return backend
 
     @wraps(original)
@@ -325,6 +335,8 @@ class Watch:
     def _on_timeout(self, original: Callable[..., Any], soft: bool, timeout: float) -> Any:
         try:
             return original(soft, timeout)
+        except OperationalError as error:
+            return self._leave_to_next_lease(error)
         finally:
             if not soft:
                 self._on_end(self._outcome_of(TimeLimitExceeded(timeout), None))
@@ -339,8 +351,16 @@ class Watch:
                 self._is_requeued = True
                 return forget(request)
             return original(info, *args, **kwargs)
+        except OperationalError as outage:
+            return self._leave_to_next_lease(outage)
         finally:
             self._on_end(_RECOVERED if any(recoveries) else self._outcome_of(error, info))
+
+    def _leave_to_next_lease(self, outage: Exception) -> None:
+        """The main loop cannot wait for the cluster, and the task's state and its chord must not be left open."""
+        logger.warning("the end of the task %s will be stored after the outage: %s", self._request.id, outage)
+        self._is_requeued = True
+        forget(self._request)
 
     def _outcome_of(self, error: BaseException, info: ExceptionInfo | None) -> Outcome:
         request = self._request

@@ -7,7 +7,7 @@ import logging
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 from urllib.parse import parse_qsl
@@ -39,6 +39,8 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "beat": ((bool,), "True or False"),
     "backend_cleanup": ((bool,), "True or False"),
 }
+# The options that concern the result backend.
+_BACKEND_OPTIONS = ("namespace", "token", "send_timeout")
 # kombu reads these itself, when it connects.
 _KOMBU_OPTIONS = ("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout")
 # These tune connections or redelivery on other brokers. They are not taken for misspellings, and the URL may have them.
@@ -135,6 +137,32 @@ def read_options(url: str, transport_options: Mapping[str, Any], use_ssl: object
     if prefix := own.pop("global_keyprefix", "") + own.pop("queue_name_prefix", ""):
         own.setdefault("namespace", _valid_name(prefix, _NOT_IN_NAMESPACES, limits.NAMESPACE_MAX_LENGTH, "-"))
     return Options(addresses, tls_files=_tls_files(use_ssl), **own)
+
+
+def read_backend_options(url: str, transport_options: Mapping[str, Any], of_broker: Options | None) -> Options:
+    """Takes `result_backend` and `result_backend_transport_options`. Raises InvalidField.
+
+    What they do not set comes from the broker's options, if the broker is a cluster. Other backends' options may stay.
+    """
+    given = {name: value for name in _BACKEND_OPTIONS if (value := transport_options.get(name)) is not None}
+    try:
+        for name in transport_options.keys() - {*_BACKEND_OPTIONS}:
+            if difflib.get_close_matches(str(name).lower(), _BACKEND_OPTIONS, 1, _MISSPELLING):
+                raise InvalidField(f"is unknown: the options are {', '.join(_BACKEND_OPTIONS)}", field=_field(name))
+        own, named = read_options(url, given, None), {*given, *_query(url)}
+    except InvalidField as error:
+        message, field = (
+            text.replace("broker_url", "result_backend").replace("broker_transport_o", "result_backend_transport_o")
+            for text in (error.message, error.field)
+        )
+        raise InvalidField(message, field=field) from None
+    if of_broker is None:
+        return own
+    if own.namespace != "default" and of_broker.namespace == "default":
+        named.add("namespace")
+    has_addresses = url.strip().partition("://")[2].partition("?")[0].strip("/")
+    changes = {name: getattr(own, name) for name in _BACKEND_OPTIONS if name in named}
+    return replace(of_broker, addresses=own.addresses if has_addresses else of_broker.addresses, **changes)
 
 
 def kombu_options(url: str) -> dict[str, object]:

@@ -33,9 +33,10 @@ def check_app(app: Celery) -> None:
     if app.conf.task_protocol != 2:
         raise InvalidField("must be 2, because version 1 hides a task's name in its body", field="task_protocol")
     backend = app.backend_cls or app.conf.result_backend
-    if isinstance(backend, str) and re.match(r"(rpc|amqps?|raftsched)\b(?!\.)|celery\.backends\.rpc", backend):
-        message = "cannot send results through this broker: use a backend that stores them, such as Redis or a database"
-        raise InvalidField(message, field="result_backend")
+    # Where the package is installed, its entry point has replaced `rpc://`.
+    is_rpc = isinstance(backend, str) and re.match(r"rpc\b(?!\.)|celery\.backends\.rpc", backend)
+    if re.match(r"amqps?\b(?!\.)", str(backend)) or (is_rpc and type(app.backend).__module__ == "celery.backends.rpc"):
+        raise InvalidField("cannot send results as messages: set it to the broker's URL", field="result_backend")
     for name, reason in _REFUSED_SETTINGS.items():
         if app.conf.get(name):
             raise InvalidField(f"must be False: {reason}", field=name)
@@ -83,6 +84,16 @@ def check_queue_order(strategy: str, count: int) -> None:
             "do not help, because they apply only within a queue"
         )
         raise InvalidField(message, field="broker_transport_options['queue_order_strategy']")
+
+
+def check_backend_level(level: int) -> None:
+    if level < levels.KEY_VALUES:
+        release = levels.RELEASE_OF_LEVEL[levels.KEY_VALUES]
+        message = (
+            f"needs raftsched {release} or later on every node, and no [upgrade] hold = true. Until then, keep the "
+            "results in Redis or a database"
+        )
+        raise NodeTooOld(message, field="result_backend")
 
 
 def check_level(level: int) -> None:

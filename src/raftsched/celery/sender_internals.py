@@ -1,6 +1,7 @@
 """The part of internals.py that every process needs. It imports neither Celery's worker nor its beat."""
 
 import inspect
+import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -8,6 +9,8 @@ from celery import Celery, _state
 
 # The local variable that holds a celery.beat.Service, by the module and name of a function, and whether it has started.
 _BEAT_FRAMES = {("celery.beat", "start"): ("self", True), ("celery.apps.beat", "start_scheduler"): ("service", False)}
+# A worker that must confirm a revoke of up to this many ids stores their states first, as it does on other backends.
+_MOST_CONFIRMED_IDS = 20
 
 
 class CallingBeat(NamedTuple):
@@ -30,6 +33,21 @@ def calling_beat() -> CallingBeat | None:
                 return None if has_started and "scheduler" not in vars(service) else CallingBeat(service, has_started)
         frame = frame.f_back
     return None
+
+
+def is_unconfirmed_revoke() -> bool:
+    """Whether the command `revoke` has called the calling method of a backend, and need not wait for it.
+
+    Celery passes no sign of that, so this looks at the stack.
+    """
+    frame: Any = sys._getframe(2)
+    if (frame.f_code.co_name, frame.f_globals.get("__name__")) != ("_revoke", "celery.worker.control"):
+        return False
+    if len(frame.f_locals["task_ids"]) > _MOST_CONFIRMED_IDS:
+        return True
+    while frame is not None and frame.f_code.co_name != "handle_call":
+        frame = frame.f_back
+    return frame is None
 
 
 def before_beat_starts(service: Any, receiver: Callable[[Any], None]) -> None:

@@ -22,6 +22,7 @@ class KeyWrite:
     final: bool = False
     position: int | None = None
     size: int = 0
+    generation: int = 0
 
     @classmethod
     def put(
@@ -75,9 +76,14 @@ class KeyWrite:
         return cls("GROW", name, set_name, keep)
 
     @classmethod
-    def clear(cls, set_name: str, label: str = "", *, keep: timedelta | float | None = None) -> Self:
-        """Starts a new, empty generation of the set, unless the current one was started with the same `label`."""
-        return cls("CLEAR", label, set_name, keep)
+    def clear(
+        cls, set_name: str, label: str = "", *, keep: timedelta | float | None = None, generation: int = 0
+    ) -> Self:
+        """Starts a new, empty generation of the set, unless the current one was started with the same `label`.
+
+        With `generation`, it leaves any other generation alone.
+        """
+        return cls("CLEAR", label, set_name, keep, generation=generation)
 
 
 @frozen()

@@ -31,7 +31,7 @@ _FIELDS: dict[int, tuple[frozenset[str], tuple[str, ...]]] = {
     KEY_ACTION_LEAVE: (frozenset({"action", "key", "set_name"}), ("key", "set_name")),
     KEY_ACTION_EXPECT: (_OF_SETS | {"size"}, ("set_name",)),
     KEY_ACTION_GROW: (_OF_SETS | {"key"}, ("key", "set_name")),
-    KEY_ACTION_CLEAR: (_OF_SETS | {"key"}, ("set_name",)),
+    KEY_ACTION_CLEAR: (_OF_SETS | {"key", "generation"}, ("set_name",)),
 }
 
 

@@ -136,7 +136,7 @@ class WriteKeysRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., writes: _Optional[_Iterable[_Union[KeyWrite, _Mapping]]] = ..., writer: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class KeyWrite(_message.Message):
-    __slots__ = ("action", "key", "value", "keep", "keep_forever", "is_final", "set_name", "position", "size")
+    __slots__ = ("action", "key", "value", "keep", "keep_forever", "is_final", "set_name", "position", "size", "generation")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -146,6 +146,7 @@ class KeyWrite(_message.Message):
     SET_NAME_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     action: KeyAction
     key: str
     value: bytes
@@ -155,7 +156,8 @@ class KeyWrite(_message.Message):
     set_name: str
     position: int
     size: int
-    def __init__(self, action: _Optional[_Union[KeyAction, str]] = ..., key: _Optional[str] = ..., value: _Optional[bytes] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., keep_forever: bool = ..., is_final: bool = ..., set_name: _Optional[str] = ..., position: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
+    generation: int
+    def __init__(self, action: _Optional[_Union[KeyAction, str]] = ..., key: _Optional[str] = ..., value: _Optional[bytes] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., keep_forever: bool = ..., is_final: bool = ..., set_name: _Optional[str] = ..., position: _Optional[int] = ..., size: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class WriteKeysResponse(_message.Message):
     __slots__ = ("sets", "index")

@@ -46,6 +46,7 @@ COMMENTS = {
     'raftsched.v1.KeyWrite.set_name': '1–200 characters. Sets and keys have separate names.',
     'raftsched.v1.KeyWrite.position': 'Members without a position come last.',
     'raftsched.v1.KeyWrite.size': 'Only for EXPECT.',
+    'raftsched.v1.KeyWrite.generation': 'Only for CLEAR. Unless it is 0, the write is ignored if the set has another generation.',
     'raftsched.v1.WriteKeysResponse.sets': 'One for each write: its set as it was afterwards. It is empty for a write without a set.',
     'raftsched.v1.SetStatus.generation': 'Changes when the set is cleared, or is written again after it has expired.',
     'raftsched.v1.SetStatus.completed_by': 'Set from the moment at which the generation first has its expected size: to the member whose join completed it, or to "" if EXPECT did.',

@@ -1,1 +1,1 @@
-"""Tests of the Celery transport, with the stock `celery worker` and Redis as the result backend."""
+"""Tests of the Celery transport, with the stock `celery worker` and, unless a test says otherwise, our backend."""

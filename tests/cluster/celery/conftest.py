@@ -1,4 +1,4 @@
-"""Fixtures: Redis as the result backend, a cluster that tests without faults share, and applications."""
+"""Fixtures: a cluster that tests without faults share, applications, and Redis for those that name it."""
 
 import itertools
 import socket
@@ -30,7 +30,7 @@ def pytest_runtest_makereport() -> Generator[None, Any, Any]:
 
 
 @pytest.fixture(scope="package")
-def backend(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def redis_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     (port,) = free_ports(1)
     command = [require_program("redis-server"), "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
     redis = Process("redis", command, tmp_path_factory.mktemp("redis") / "redis.log", {})
@@ -52,13 +52,13 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster.start()
 
 
-def shops_in(directory: Path, backend: str) -> Iterator[NewShop]:
+def shops_in(directory: Path) -> Iterator[NewShop]:
     """The body of a fixture that yields a factory. The factory takes a cluster, and the other arguments of Shop."""
     numbers = itertools.count()
     with ExitStack() as stack:
 
         def new_shop(cluster: Cluster, options: dict[str, Any] | None = None, **settings: Any) -> Shop:
-            shop = Shop(cluster, directory / f"shop-{next(numbers)}", backend, options, **settings)
+            shop = Shop(cluster, directory / f"shop-{next(numbers)}", options, **settings)
             _shops.append(stack.enter_context(closing(shop)))
             stack.callback(_shops.remove, shop)
             return shop
@@ -67,8 +67,8 @@ def shops_in(directory: Path, backend: str) -> Iterator[NewShop]:
 
 
 @pytest.fixture
-def new_shop(tmp_path: Path, backend: str) -> Iterator[NewShop]:
-    yield from shops_in(tmp_path, backend)
+def new_shop(tmp_path: Path) -> Iterator[NewShop]:
+    yield from shops_in(tmp_path)
 
 
 @pytest.fixture
@@ -78,9 +78,9 @@ def shop(new_shop: NewShop, node: Cluster) -> Shop:
 
 
 @pytest.fixture(scope="module")
-def served(node: Cluster, backend: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+def served(node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     """An application with one worker, which the tests of a file share."""
-    for new_shop in shops_in(tmp_path_factory.mktemp("served"), backend):
+    for new_shop in shops_in(tmp_path_factory.mktemp("served")):
         shop = new_shop(node, {"visibility_timeout": 1}, accept_content=["json", "pickle"])
         shop.start_worker("--queues=celery,Build:Large")
         yield shop

@@ -23,7 +23,7 @@ class Shop:
     """One application, in a namespace of its own. `settings` are Celery's, and `options` the transport's."""
 
     def __init__(
-        self, cluster: Cluster, directory: Path, backend: str, options: dict[str, Any] | None = None, **settings: Any
+        self, cluster: Cluster, directory: Path, options: dict[str, Any] | None = None, **settings: Any
     ) -> None:
         self.cluster = cluster
         self.directory = directory
@@ -31,10 +31,11 @@ class Shop:
         (directory / tasks.STARTS_FILE).touch()
         options = {"namespace": f"shop-{uuid.uuid4().hex[:8]}", **(options or {})}
         self.namespace = options["namespace"]
+        url = "raftsched://" + "/".join(cluster.addresses.values())
         self.settings = {
-            "broker_url": "raftsched://" + "/".join(cluster.addresses.values()),
+            "broker_url": url,
             "broker_transport_options": options,
-            "result_backend": backend,
+            "result_backend": url,
             **settings,
         }
         self.app = Celery("shop", set_as_current=False)
@@ -54,9 +55,9 @@ class Shop:
             _kill(helper)
         self.client.close()
         # A result unsubscribes from Redis when it is collected, which may be after the end of Redis.
-        results = self.app.backend.result_consumer
-        results.stop()
-        results.cancel_for = lambda _task_id: None
+        if (results := getattr(self.app.backend, "result_consumer", None)) is not None:
+            results.stop()
+            results.cancel_for = lambda _task_id: None
         self.app.close()
 
     def run(self, name: str, *arguments: str) -> Process:

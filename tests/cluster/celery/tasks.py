@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from celery import Celery, Task, bootsteps, shared_task, signals
-from celery.exceptions import Reject, SoftTimeLimitExceeded
+from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from kombu import Consumer, Queue
 
 SETTINGS_VARIABLE = "TEST_CELERY_SETTINGS"
@@ -173,6 +173,31 @@ def _die_once(moment: str, sender: str, body: Any, **_signal: object) -> None:
 
 signals.before_task_publish.connect(partial(_die_once, "before"), weak=False)
 signals.after_task_publish.connect(partial(_die_once, "after"), weak=False)
+
+
+@shared_task(name="shop.compute", bind=True)
+def compute(self: Task, name: str, steps: int, holds: bool = True) -> str:
+    """Reports its steps, and is then held without yielding to another greenlet. It fails if `name` says so."""
+    for step in range(1, steps + 1):
+        self.update_state(state="PROGRESS", meta={"step": step})
+    released = _start(name) / name
+    while holds and not released.exists():
+        os.sched_yield()
+    if name.startswith("ignored"):
+        raise Ignore
+    if name.startswith("failing"):
+        raise CardDeclined(name)
+    return name
+
+
+@shared_task(name="shop.repeat")
+def repeat(text: str, times: int) -> str:
+    return text * times
+
+
+@shared_task(name="shop.measure")
+def measure(values: list[str]) -> list[int]:
+    return [len(value) for value in values]
 
 
 @shared_task(name="shop.stubborn")

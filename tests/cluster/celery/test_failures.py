@@ -57,9 +57,13 @@ def test_a_workers_death_repeats_late_tasks_and_fails_the_others(shop: Shop, wit
     assert shop.dead_letters() == {lost.id: WORKER_LOST}
 
 
-def test_a_chord_ends_once_if_its_member_dies_while_it_sends_the_callback(new_shop: NewShop, node: Cluster) -> None:
-    """The short timeouts shorten the lock under which Celery sends a callback."""
-    shop = new_shop(node, broker_connection_timeout=0.1, result_chord_join_timeout=1)
+@pytest.mark.parametrize("backend", ["raftsched", "redis"])
+def test_a_chord_ends_once_if_its_member_dies_while_it_sends_the_callback(
+    new_shop: NewShop, node: Cluster, backend: str, request: pytest.FixtureRequest
+) -> None:
+    """The short timeouts shorten the lock under which Redis's backend sends a callback."""
+    settings = {"result_backend": request.getfixturevalue("redis_url")} if backend == "redis" else {}
+    shop = new_shop(node, broker_connection_timeout=0.1, result_chord_join_timeout=1, **settings)
     shop.start_worker()
     results = {}
     for moment, task in itertools.product(("before", "after"), ("note", "note_late")):

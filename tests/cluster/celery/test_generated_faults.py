@@ -6,7 +6,7 @@ from typing import Any
 import psutil
 import pytest
 from celery import chord, states
-from celery.exceptions import WorkerLostError
+from celery.exceptions import ChordError, WorkerLostError
 
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
@@ -29,6 +29,7 @@ class Mix:
         self.results: dict[str, Any] = {}
         self.late: set[str] = set()
         self.revoked: set[str] = set()
+        # Each chord's result, and the names of its members. The first of them also names its callback.
         self.chords: list[tuple[Any, list[str]]] = []
 
     def _call(self) -> Any:
@@ -43,7 +44,7 @@ class Mix:
         kind, app = self._choices.random(), self._shop.app
         if kind < 0.1:
             header = [self._call() for _ in range(3)]
-            result = chord(header, app.signature("shop.echo"), app=app).apply_async()
+            result = chord(header, app.signature("shop.finale", [f"end-{header[0].args[0]}"]), app=app).apply_async()
             self.chords.append((result, [call.args[0] for call in header]))
             return
         call = self._call()
@@ -68,13 +69,15 @@ class Mix:
                 assert (starts[name], result.result) == (1, name)
         for result, names in self.chords:
             assert result.ready(), names
+            assert starts[f"end-{names[0]}"] <= 1
+            assert len(self._shop.jobs(result.id)) == (not isinstance(result.result, ChordError)), names
             if not dead.keys() & {result.id, *(self.results[name].id for name in names)}:
                 assert result.result == names
 
 
 @pytest.mark.parametrize("seed", seeds(1, 11))
 def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, cluster: Cluster, seed: int) -> None:
-    choices, shop = random.Random(seed), new_shop(cluster, {"send_timeout": 60})
+    choices, shop = random.Random(seed), new_shop(cluster, {"send_timeout": 60}, task_track_started=True)
     mix = Mix(shop, choices)
 
     def start_worker() -> Process:

@@ -47,11 +47,11 @@ def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
-    new_shop: NewShop, tmp_path: Path
+    new_shop: NewShop, tmp_path: Path, redis_url: str
 ) -> None:
     with closing(MixedCluster(tmp_path / "cluster")) as cluster:
         cluster.start_all(FOURTH.python)
-        shop = new_shop(cluster)
+        shop = new_shop(cluster, result_backend=redis_url)
         results = [shop.send("note", "earlier")]
         cluster.replace(1, NEW)
         results += [shop.send("note", f"mixed-{number}") for number in range(5)]
@@ -87,3 +87,24 @@ def test_level_5_keeps_bindings_in_their_process_and_refuses_large_messages(
         cluster.wait_level(HIGHEST)
         assert len(shop.jobs(shop.send("add", 1, 1, exchange="events", routing_key="order.placed").id)) == 1
         assert len(shop.jobs(shop.send("echo", "x" * (5 << 20)).id)) == 1
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("broker", ["raftsched", "redis"])
+def test_a_worker_refuses_to_store_results_at_level_5(
+    new_shop: NewShop, tmp_path: Path, redis_url: str, broker: str
+) -> None:
+    with closing(MixedCluster(tmp_path / "cluster", nodes=1)) as cluster:
+        cluster.start_all(RELEASES[4].python)
+        shop = new_shop(cluster, **({"broker_url": redis_url} if broker == "redis" else {}))
+        result = shop.send("note", "kept")
+        refused = shop.start_worker("--pool=solo", waits=False)
+        until(lambda: not refused.alive)
+        assert refused.exit_code
+        assert "result_backend: needs raftsched 0.6.0 or later" in refused.tail(1_000)
+        assert not shop.starts
+
+        cluster.replace(1, NEW)
+        cluster.wait_level(HIGHEST)
+        shop.start_worker("--pool=solo", waits=False)
+        assert shop.get(result) == "kept"

@@ -113,17 +113,17 @@ def test_purge_cancels_only_celerys_jobs(shop: Shop) -> None:
     assert shop.client.get(native.id).state is JobState.ACTIVE
 
 
-def test_the_manual_moves_messages_from_redis(served: Shop, backend: str) -> None:
+def test_the_manual_moves_messages_from_redis(served: Shop, redis_url: str) -> None:
     (code,) = re.findall(
         r"```python\n(from celery.contrib.*?)```", (ROOT / "docs/from-celery.md").read_text(), re.DOTALL
     )
     manual: dict[str, Any] = {}
     exec(code, manual)
-    with Celery(set_as_current=False, broker=backend) as old:
+    with Celery(set_as_current=False, broker=redis_url) as old:
         options = [{}, {"serializer": "pickle"}, {"compression": "gzip"}, {"queue": "Build:Large", "countdown": 0.2}]
         ids = [old.send_task("shop.add", (number, 1), **one).id for number, one in enumerate(options)]
     for _ in range(2):
-        manual["move"](served.app, backend, ["celery", "Build:Large"])
+        manual["move"](served.app, redis_url, ["celery", "Build:Large"])
     assert [served.get(served.app.AsyncResult(task_id)) for task_id in ids] == [1, 2, 3, 4]
     assert [len(served.jobs(task_id)) for task_id in ids] == [1] * 4
 

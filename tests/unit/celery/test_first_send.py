@@ -42,6 +42,18 @@ async def test_a_first_send_imports_only_what_it_needs(tmp_path: Path, node: str
     assert not among(await output_of(tmp_path, node, CELERY, source), HEAVY + HEAVY_FOR_CELERY)
 
 
+@pytest.mark.parametrize("backend", ["app.conf.broker_url", "'rpc://'"])
+async def test_results_add_no_heavy_import(tmp_path: Path, node: str, backend: str) -> None:
+    source = f"""
+        app.conf.result_backend = {backend}
+        assert app.send_task("note", countdown=3_600).state == "PENDING"
+        print(*sys.modules)
+    """
+    modules = await output_of(tmp_path, node, CELERY, source)
+    assert "raftsched.celery.results.backend" in modules
+    assert not among(modules, HEAVY + HEAVY_FOR_CELERY)
+
+
 async def test_a_native_send_does_not_import_the_whole_client(tmp_path: Path, node: str) -> None:
     source = """
         import sys

@@ -107,8 +107,8 @@ def test_the_tls_files_may_have_the_names_for_rabbitmq_or_redis(prefix: str) -> 
             )
         ),
         ({"task_protocol": 1}, "task_protocol"),
-        ({"result_backend": "rpc://"}, "result_backend"),
-        ({"result_backend": "rpc"}, "result_backend"),
+        ({"result_backend": "celery.backends.rpc:RPCBackend"}, "result_backend"),
+        ({"result_backend": "amqp://"}, "result_backend"),
         ({"event_queue_durable": True}, "event_queue_durable"),
         ({"task_queues": [Broadcast("all")]}, "task_queues['all']"),
         ({"task_queues": [Queue("mail", Exchange("mail", type="headers"))]}, "task_queues['mail']"),

@@ -166,6 +166,7 @@ def _write_message(write: KeyWrite, path: str) -> dedup_pb2.KeyWrite:
             set_name=write.set_name,
             position=write.position,
             size=write.size,
+            generation=write.generation,
         )
         if write.keep == math.inf:
             message.keep_forever = True

@@ -160,9 +160,9 @@ class Connected:
         async with route.slots.get():
             return await route.arun(partial(self._guarded, route, calls, request_id), part)
 
-    def _call(self, calls: Calls[T]) -> T:
+    def _call(self, calls: Calls[T], part: Part = None) -> T:
         """Makes any other calls, such as those that wait for a result."""
-        return self._open_route().run(calls)
+        return self._open_route().run(calls, part)
 
     async def _acall(self, calls: Calls[T]) -> T:
         return await self._open_route().arun(calls)

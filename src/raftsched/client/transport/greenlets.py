@@ -25,6 +25,12 @@ def _original(module: str, name: str) -> Any:
     return sys.modules["gevent.monkey"].get_original(module, name)
 
 
+def native_lock() -> threading.Lock:
+    """Returns a lock for real threads. Under gevent, waiting for it blocks all greenlets of the thread."""
+    lock: threading.Lock = _original("_thread", "allocate_lock")() if under_gevent() else threading.Lock()
+    return lock
+
+
 class NativeThread:
     """A real OS daemon thread, with the subset of the threading.Thread interface that gRPC uses."""
 

@@ -24,7 +24,8 @@ def apply_write(context: ApplyContext, namespace: str, write: KeyWrite, stamp: S
     row = set_rows.read_set(context.writer, head) or SetRow(0)
     before_ms = row.expiry_ms
     is_of_set = write.action in (dedup_pb2.KEY_ACTION_CLEAR, dedup_pb2.KEY_ACTION_EXPECT)
-    if stamp.is_in(row.set_writers if is_of_set else row.member_writers):
+    is_outdated = write.generation not in (0, row.generation)
+    if is_outdated or stamp.is_in(row.set_writers if is_of_set else row.member_writers):
         return row.status() if before_ms > context.now_ms else SetStatus()
     is_cleared = write.action == dedup_pb2.KEY_ACTION_CLEAR and not (write.key and write.key == row.label)
     if is_cleared or before_ms <= context.now_ms:

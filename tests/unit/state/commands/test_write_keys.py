@@ -236,3 +236,11 @@ def test_a_restored_backup_has_the_values_and_sets(node: Node, tmp_path: Path) -
         (found,) = key_values.changed_keys(view, {Name("default", "k"): 0}).response.values
         assert found == values(node, "k")["k"]
         assert [*view.cursor(view.tables.key_sets)] == node.table("key_sets")
+
+
+def test_a_clear_of_one_generation_leaves_the_next_alone(node: Node) -> None:
+    (first,) = node.want(KeysWritten, command(write("JOIN", "x", "s"))).sets
+    clear = write("CLEAR", "", "s", generation=first.generation)
+    cleared, _, late = node.want(KeysWritten, command(clear, write("JOIN", "y", "s"), clear)).sets
+    assert first.generation != cleared.generation == late.generation
+    assert members(node, "s") == [("y", b"")]

@@ -1,0 +1,296 @@
+"""Celery's result backend. A task's state is one key, and a task without one is PENDING."""
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any
+
+from celery import Celery, current_task, signals, states
+from celery.backends.base import KeyValueStoreBackend
+from celery.exceptions import TaskRevokedError, WorkerShutdown
+from celery.result import ResultSet
+
+from raftsched.celery import sender_internals
+from raftsched.celery.broker import is_in_task
+from raftsched.celery.results import store, waiting
+from raftsched.celery.results.chords import Chords
+from raftsched.celery.results.store import BackendUnavailable, Store, keep_of, name_of
+from raftsched.client.errors import RaftschedError
+from raftsched.client.key_values import KeyWrite
+
+if TYPE_CHECKING:
+    from raftsched.celery.results.deferred import DeferredWrites
+
+logger = logging.getLogger(__name__)
+
+# Celery's record of a task: "status", "result", "traceback" and more.
+Meta = dict[str, Any]
+
+# A revoke leaves any other state to the worker that runs the task.
+_NOT_STARTED = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
+
+# Set while Celery ends a task: the requests that have joined their chords together with their results.
+_joined: ContextVar[list[Any] | None] = ContextVar("joined", default=None)
+# The key of the running task, once it has deferred a write.
+_deferred_key: ContextVar[str | None] = ContextVar("deferred_key", default=None)
+# Set while Celery looks for a failure among a result's parents: their states, which were read together.
+_parents: ContextVar[Mapping[str, Meta] | None] = ContextVar("parents", default=None)
+
+
+class Backend(KeyValueStoreBackend):  # type: ignore[misc]
+    """All threads of a process share one. It calls the cluster only to store or to read something."""
+
+    supports_native_join = supports_autoexpire = supports_result_compression = supports_failure_expires = True
+    # A group then calls the callbacks of `then` once its results are fetched.
+    is_async = True
+
+    def __init__(self, app: Celery, url: str | None = None, **options: Any) -> None:
+        super().__init__(app, url=url, **options)
+        self.thread_safe = True
+        failure_expires = app.conf.get("result_failure_expires")
+        self.failure_expires = self.expires if failure_expires is None else self.prepare_expires(failure_expires)
+
+    def __reduce__(self, args: Sequence[object] = (), kwargs: Mapping[str, object] | None = None) -> Any:
+        return super().__reduce__(args, {**(kwargs or {}), "url": self.url, "expires": self.expires})
+
+    @cached_property
+    def store(self) -> Store:
+        return Store(self.app, self.url)
+
+    @cached_property
+    def _chords(self) -> Chords:
+        return Chords(self, self.store)
+
+    @property
+    def _deferred(self) -> "DeferredWrites":
+        from raftsched.celery.results import deferred
+
+        return deferred.writes_for(self.store.broker)
+
+    def as_uri(self, include_password: bool = False) -> str:  # noqa: ARG002
+        return self.store.broker.url
+
+    def exception_safe_to_retry(self, exc: BaseException) -> bool:
+        return isinstance(exc, BackendUnavailable)
+
+    # --- keys ---
+
+    def get(self, key: bytes | str) -> bytes | None:
+        return self.mget([key])[0]
+
+    def mget(self, keys: Iterable[bytes | str]) -> list[bytes | None]:
+        names = [*map(name_of, keys)]
+        if (own := _deferred_key.get()) is not None and own in names:
+            self._deferred.flush(own)
+        found = self.store.read(names)
+        return [self.store.unpack(found.get(name)) for name in names]
+
+    def set(self, key: bytes | str, value: bytes | str) -> None:
+        self.store.write([self._put(name_of(key), value, keep_of(self.expires))])
+
+    def delete(self, key: bytes | str) -> None:
+        self._deferred.discard(name := name_of(key))
+        self.store.write([KeyWrite.delete(name), *store.part_deletes(self.store.read([name]).get(name))])
+
+    def _put(self, name: str, value: bytes | str, keep_s: float, *, is_final: bool = False) -> KeyWrite:
+        return KeyWrite.put(name, self.store.pack(name, value, keep_s), keep=keep_s, final=is_final)
+
+    def _key_of(self, task_id: str) -> str:
+        return name_of(self.get_key_for_task(task_id))
+
+    # --- states ---
+
+    def _store_result(
+        self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **_options: Any
+    ) -> Any:
+        """SUCCESS is final. Any other state can be replaced, as FAILURE is by a replay."""
+        key, value = self._key_of(task_id), self._encode_meta(task_id, result, state, traceback, request)
+        keep_s = keep_of(self.failure_expires if state == states.FAILURE else self.expires)
+        is_progress = state not in states.READY_STATES and state != states.RETRY
+        if is_progress and is_in_task() and current_task.request.id == task_id and (stored := store.inline(value)):
+            _deferred_key.set(key)
+            self._deferred.put(KeyWrite.put(key, stored, keep=keep_s))
+            return result
+        self._deferred.discard(key, waits=state != states.SUCCESS)
+        put, joined = self._put(key, value, keep_s, is_final=state == states.SUCCESS), _joined.get()
+        if joined is not None and state in states.READY_STATES and _is_member(request) and request.id == task_id:
+            self._chords.join(request, state, result, put)
+            joined.append(request)
+        else:
+            self.store.write([put])
+        return result
+
+    def _encode_meta(self, task_id: str, result: Any, state: str, traceback: str | None, request: Any) -> Any:
+        meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
+        return self.encode(meta | {"task_id": task_id.decode() if isinstance(task_id, bytes) else task_id})
+
+    def on_task_call(self, _producer: object, task_id: str) -> dict[str, object]:
+        """A retry or a replacement has the running task's id, and its states must follow that task's progress."""
+        if (own := _deferred_key.get()) is not None and own == self._key_of(task_id):
+            self._deferred.flush(own)
+        return {}
+
+    def process_cleanup(self) -> None:
+        """Celery calls this after each task. One that has stored no outcome ends once its progress is stored."""
+        if (own := _deferred_key.get()) is not None:
+            _deferred_key.set(None)
+            self._deferred.flush(own)
+
+    def mark_as_done(self, *args: Any, **kwargs: Any) -> Any:
+        with _ending():
+            return super().mark_as_done(*args, **kwargs)
+
+    def mark_as_failure(self, *args: Any, **kwargs: Any) -> Any:
+        with _ending():
+            return super().mark_as_failure(*args, **kwargs)
+
+    # For the command `revoke`, a worker's main loop reads and writes the state of each id. Both are left to the thread.
+
+    def get_state(self, task_id: str) -> Any:
+        return states.PENDING if sender_internals.is_unconfirmed_revoke() else super().get_state(task_id)
+
+    def mark_as_revoked(self, task_id: str, reason: str = "", *args: Any, **kwargs: Any) -> Any:
+        if sender_internals.is_unconfirmed_revoke():
+            return self._deferred.update(self._key_of(task_id), partial(self._revoking_write, task_id, reason))
+        with _ending():
+            return super().mark_as_revoked(task_id, reason, *args, **kwargs)
+
+    def _revoking_write(self, task_id: str, reason: str, stored: bytes | None) -> KeyWrite | None:
+        if stored is not None:
+            value = store.inline_value(stored)
+            if value is None or self.decode(value)["status"] not in _NOT_STARTED:
+                return None
+        error = self.encode_result(TaskRevokedError(reason), states.REVOKED)
+        meta = self._encode_meta(task_id, error, states.REVOKED, None, None)
+        return self._put(self._key_of(task_id), meta, keep_of(self.expires))
+
+    def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
+        return (_parents.get() or {}).get(task_id) or super().get_task_meta(task_id, cache)
+
+    # --- waiting ---
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = None,  # noqa: ARG002
+        no_ack: bool = True,  # noqa: ARG002
+        on_message: Callable[[Meta], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        max_iterations: int | None = None,
+        READY_STATES: Collection[str] = states.READY_STATES,
+    ) -> Iterator[tuple[str, Meta]]:
+        """Yields each task once it is ready. `on_message` also gets the other states that the wait sees."""
+        ids = {self._key_of(task_id): task_id for task_id in task_ids}
+        versions = dict.fromkeys(ids, 0)
+        if max_iterations:
+            values = zip(ids, self.mget(map(self.get_key_for_task, ids.values())), strict=True)
+            changes: Iterable[tuple[str, bytes]] = [(key, value) for key, value in values if value]
+        else:
+            changes = waiting.changes(self.store, versions, timeout, on_interval)
+        for key, value in changes:
+            meta = self.decode_result(value)
+            if on_message is not None:
+                on_message(meta)
+            if meta["status"] == states.SUCCESS:
+                self._cache[ids[key]] = meta
+            if meta["status"] in READY_STATES:
+                del versions[key]
+                yield ids[key], meta
+
+    def wait_for(self, task_id: str, timeout: float | None = None, *args: Any, **options: Any) -> Meta:
+        self._ensure_not_eager()
+        options |= zip(("interval", "no_ack", "on_interval"), args, strict=False)
+        ((_, meta),) = self.get_many([task_id], timeout, **options)
+        return meta
+
+    def wait_for_pending(
+        self, result: Any, callback: Any = None, propagate: bool = True, on_interval: Any = None, **options: Any
+    ) -> Any:
+        on_tick = on_interval and partial(self._check_parents, result, on_interval)
+        meta = self.wait_for(result.id, on_interval=on_tick, **options)
+        if on_tick and meta["status"] != states.SUCCESS:
+            # As on Redis, the error of a parent precedes the ChordError that it has caused.
+            on_tick()
+        result._maybe_set_cache(meta)
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def _check_parents(self, result: Any, on_interval: Callable[[], object]) -> None:
+        """Celery's `on_interval` reads each unfinished parent, and a chord has its whole header as a parent."""
+        ids = [one.id for one in _leaves(result._parents()) if one._cache is None and one.backend is self]
+        values = zip(ids, self.mget(map(self.get_key_for_task, ids)), strict=True)
+        pending = {"status": states.PENDING, "result": None}
+        token = _parents.set({task_id: self.decode_result(value) if value else pending for task_id, value in values})
+        try:
+            on_interval()
+        finally:
+            _parents.reset(token)
+
+    def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
+        self._ensure_not_eager()
+        unfinished: dict[str, list[Any]] = {}
+        for one in result.results:
+            if isinstance(one, ResultSet):
+                yield one.id, one.results
+            elif one._cache:
+                yield one.id, one._cache
+            else:
+                unfinished.setdefault(one.id, []).append(one)
+        for task_id, meta in self.get_many(unfinished, **options):
+            for one in unfinished[task_id]:
+                one._maybe_set_cache(meta)
+            yield task_id, meta
+
+    # --- chords ---
+
+    def apply_chord(self, header_result_args: Sequence[Any], body: Any, **_options: object) -> None:
+        self._chords.begin(header_result_args[0], header_result_args[1], body)
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        self._chords.expect(group_id, chord_size)
+
+    def add_to_chord(self, group_id: str, result: Any) -> None:
+        for one in _leaves([result]):
+            self._chords.grow(group_id, one.id)
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_options: object) -> None:
+        if _is_member(request) and not any(request is one for one in _joined.get() or ()):
+            self._chords.join(request, state, self.encode_result(result, state))
+
+
+@contextmanager
+def _ending() -> Iterator[None]:
+    token = _joined.set([])
+    try:
+        yield
+    finally:
+        _joined.reset(token)
+
+
+def _is_member(request: Any) -> bool:
+    return all(getattr(request, name, None) for name in ("chord", "group", "id"))
+
+
+def _leaves(results: Iterable[Any]) -> Iterator[Any]:
+    for result in results:
+        yield from _leaves(result.results) if isinstance(result, ResultSet) else [result]
+
+
+def check_cluster(app: Celery) -> None:
+    """Raises NodeTooOld if the application's results are for a cluster that cannot store them."""
+    if isinstance(app.backend, Backend):
+        app.backend.store.check_level()
+
+
+@signals.worker_ready.connect  # type: ignore[untyped-decorator]
+def _check_worker(sender: Any, **_signal: object) -> None:
+    """Stops a worker of another broker before its first task. Celery would only log any other exception."""
+    try:
+        check_cluster(sender.app)
+    except BackendUnavailable as error:
+        logger.warning("the result backend cannot be reached yet: %s", error)
+    except RaftschedError as error:
+        logger.critical("the worker cannot store its results: %s", error)
+        raise WorkerShutdown(1) from error
