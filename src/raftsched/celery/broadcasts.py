@@ -24,9 +24,9 @@ _LONGEST_POLL_S = 20.0
 _RETRY_PAUSE_S = 1.0
 
 
-def is_control(exchange: str) -> bool:
-    """Whether the exchange carries control commands or their replies."""
-    return exchange.endswith(_CONTROL_SUFFIX)
+def is_control(name: str) -> bool:
+    """Whether an exchange or a queue carries control commands or their replies."""
+    return name.endswith(_CONTROL_SUFFIX)
 
 
 def event_exchanges(broker: Broker) -> set[str]:

@@ -176,11 +176,21 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
         kombu's Queue, which passes `nowait`, declares itself before a send and ignores the length.
         """
-        if not queue or self.connection.listener.has_queue(queue):
+        if not queue or self.connection.listener.has_queue(queue) or broadcasts.is_control(queue):
             return queue_declare_ok_t(queue or f"amq.gen-{uuid.uuid4()}", 0, 0)
-        if "nowait" in options and not passive:
-            return LazyDeclaration(queue, partial(self.connection.broker.size, queue))
-        return queue_declare_ok_t(queue, self._size(queue), 0)
+        if passive:
+            return queue_declare_ok_t(queue, self._size(queue), 0)
+        if "nowait" in options:
+            return LazyDeclaration(queue, partial(self._size_if_allowed, queue))
+        return queue_declare_ok_t(queue, self._size_if_allowed(queue), 0)
+
+    def _size_if_allowed(self, queue: str) -> int:
+        """A token that may not read the length may still declare the queue."""
+        try:
+            return self._size(queue)
+        except PermissionDenied as error:
+            logger.warning("the length of the queue %s is given as 0: %s", queue, error)
+            return 0
 
     def _size(self, queue: str) -> int:
         return self.connection.broker.size(queue)

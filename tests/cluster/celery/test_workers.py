@@ -215,6 +215,8 @@ def test_tls_and_the_role_application_are_enough(new_shop: NewShop, tmp_path: Pa
         shop = new_shop(cluster, {"namespace": "shop", "token": token}, **settings)
         revoked = shop.send("note", "revoked")
         revoked.revoke()
+        with shop.app.connection() as connection:
+            assert connection.default_channel.queue_declare("celery").message_count == 1
         worker = shop.start_worker("--pool=gevent")
         assert shop.get(shop.send("retry_once", "ada")) == 1
         shop.wait_state(revoked.id, JobState.CANCELLED)

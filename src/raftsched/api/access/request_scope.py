@@ -172,7 +172,8 @@ class _RequestCheck:
         self._request = request
         self._name: str = request.DESCRIPTOR.name
         self._allows_deleted = not rule.reads or self._name in _HISTORY_REQUESTS
-        self.checks_queues = rule.runs and grants.ANY not in grant.queues
+        is_confined = rule.runs or (rule.own_queue and bool(grant.namespace))
+        self.checks_queues = is_confined and grants.ANY not in grant.queues
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Maps each referenced resource, as (kind, id or name), to whether the call can cause its jobs to run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
@@ -287,7 +288,7 @@ class _RequestCheck:
             self.subjects[
                 resource_kinds.WORKFLOW_NAME if is_workflow else resource_kinds.JOB_NAME, (namespace, message.name)
             ] = True
-        elif kind in ("PauseQueueRequest", "ResumeQueueRequest"):
+        elif kind in ("GetQueueRequest", "PauseQueueRequest", "ResumeQueueRequest"):
             check_queue(self._grant, message.name)
         elif kind == "Hello":
             for queue in message.queues:

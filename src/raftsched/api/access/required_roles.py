@@ -35,6 +35,8 @@ class Rule:
     cluster: bool = False
     # The role host may make the call too. It is not in `roles`, so that no refusal advises it.
     hosts: bool = False
+    # In spite of `cluster`, the role application may make the call in a single namespace, for a queue of its grant.
+    own_queue: bool = False
 
 
 _ANYONE = Rule((ROLE_VIEWER, ROLE_WORKER), reads=True)
@@ -109,7 +111,8 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Forecast": {_VIEW: "CompareSchedules", _VIEW_CLUSTER: "GetLoad ListClockChanges"},
     "Queue": {
         _VIEW: "ListHandlerStats",
-        _VIEW_CLUSTER: "ListQueues GetQueue GetQueueHistory GetQueueOutlook GetDemand ListWorkers",
+        _VIEW_CLUSTER: "ListQueues GetQueueHistory GetQueueOutlook GetDemand ListWorkers",
+        replace(_VIEW_CLUSTER, own_queue=True): "GetQueue",
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
@@ -207,7 +210,8 @@ def call_name(method: str) -> str:
 
 def allows(grant: Grant, rule: Rule) -> bool:
     has_role = any(grants.has_role(grant, role) for role in rule.roles) or (rule.hosts and grant.role == ROLE_HOST)
-    return has_role and not (rule.cluster and grant.namespace)
+    is_own_queue = rule.own_queue and grant.role == ROLE_APPLICATION
+    return has_role and (is_own_queue or not (rule.cluster and grant.namespace))
 
 
 def check_role(grant: Grant, rule: Rule, method: str) -> None:

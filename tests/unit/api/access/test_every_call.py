@@ -55,6 +55,8 @@ Outcome = tuple[str, str]
 
 
 def is_allowed(role: Role, name: str, *, in_namespace: bool) -> bool:
+    if (role, name) == (Role.APPLICATION, "GetQueue"):
+        return True
     if in_namespace and re.fullmatch(OF_CLUSTER, name):
         return False
     if role is Role.APPLICATION:
@@ -81,6 +83,7 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
     values = {
         "namespace": namespace,
         "id": ids.get(kind),
+        "name": "default" if name == "GetQueue" else None,
         "job_id": ids.get("job"),
         "execution_id": ids.get("execution")
         if re.fullmatch(r"GetResult|.*(Output|Children|Journal|Wait)", name)

@@ -84,6 +84,17 @@ async def test_a_delete_may_be_repeated_and_its_record_stays_in_its_namespace(te
     ] == []
 
 
+async def test_an_application_reads_the_status_of_only_its_own_queues(teams: Teams) -> None:
+    await teams.admin.create("sh", queue="shell", cron=NIGHTLY)
+    application = await teams.client(Role.APPLICATION, queues=["mail"])
+    await application.create("h", queue="mail", cron=NIGHTLY)
+    assert (await application.get_queue("mail")).ready == 0
+    with pytest.raises(PermissionDenied, match="queue shell"):
+        await application.get_queue("shell")
+    with pytest.raises(PermissionDenied):
+        await (await teams.client(Role.EDITOR, queues=["mail"])).get_queue("mail")
+
+
 async def test_an_editor_cannot_run_jobs_on_a_queue_outside_its_grant(teams: Teams) -> None:
     editor = await teams.client(Role.EDITOR)
     shell = (await teams.admin.create("sh", name="shell-job", queue="shell", cron=NIGHTLY)).id
