@@ -36,7 +36,7 @@ def pytest_configure() -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items if os.environ["TEST_BACKEND"].startswith("raftsched:") else ():
+    for item in items if os.environ["TEST_BROKER"].startswith("raftsched:") else ():
         if reason := ONLY_FOR_REDIS.get(item.nodeid):
             item.add_marker(pytest.mark.skip(reason))
 
