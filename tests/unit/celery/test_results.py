@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Iterator
 from typing import Any
 
+import celery
 import pytest
 from celery import Celery, exceptions, states
 from celery.app.task import Context
@@ -148,6 +149,7 @@ def test_a_wait_ends_at_the_failure_of_a_parent(app: Celery) -> None:
         child.get(DEADLINE_S, on_message=lambda _: app.backend.mark_as_failure("parent", KeyError()))
 
 
+@pytest.mark.skipif(celery.VERSION < (5, 6), reason="the command stored no state")
 def test_a_revoke_of_many_ids_makes_no_call_in_the_main_loop(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
     backend, ids = app.backend, [f"t{number}" for number in range(300)]
     backend.mark_as_started("t0")
