@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
     from raftsched.celery.helper import Helper
     from raftsched.client import Client, Job, Occurrence
+    from raftsched.client.calls.key_value_calls import Writer
     from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
 
 logger = logging.getLogger(__name__)
@@ -150,10 +151,10 @@ class Broker:
     def get_key(self, key: str) -> bytes | None:
         return self._call(lambda client: client.get_key(key))
 
-    def write_keys(self, writes: "Sequence[KeyWrite]") -> "list[SetStatus | None]":
+    def write_keys(self, writes: "Sequence[KeyWrite]", writer: "Writer | None" = None) -> "list[SetStatus | None]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
-        return self._call(lambda client: client.write_keys(writes), KeyValueCalls, is_patient=True)
+        return self._call(lambda client: client._write_keys(writes, writer), KeyValueCalls, is_patient=True)
 
     def read_keys(self, keys: Sequence[str] | Mapping[str, int], wait_s: float = 0.0) -> "dict[str, KeyValue]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls

@@ -190,6 +190,18 @@ def compute(self: Task, name: str, steps: int, holds: bool = True) -> str:
     return name
 
 
+@shared_task(name="shop.report", bind=True)
+def report(self: Task, name: str) -> None:
+    """Reports progress until it is killed, and once more after that."""
+    try:
+        _start(name)
+        while True:
+            self.update_state(state="PROGRESS")
+            time.sleep(0.001)
+    finally:
+        self.update_state(state="PROGRESS")
+
+
 @shared_task(name="shop.repeat")
 def repeat(text: str, times: int) -> str:
     return text * times

@@ -30,7 +30,21 @@ def test_progress_arrives_while_a_task_computes_and_never_after_its_end(served: 
     check_progress(served)
 
 
-def test_the_same_under_gevent_and_with_rpc(new_shop: NewShop, node: Cluster) -> None:
+def test_progress_does_not_replace_the_state_of_a_killed_task(served: Shop) -> None:
+    limited, terminated = served.call("report", "limited", time_limit=1).delay(), served.send("report", "terminated")
+    until(lambda: terminated.state == "PROGRESS")
+    terminated.revoke(terminate=True)
+    served.wait_idle()
+    # Two further tasks run at once only when the pool has replaced both processes.
+    for name in ("left", "right"):
+        served.send("hold", name)
+        served.wait_started(name)
+    assert (limited.state, terminated.state) == (states.FAILURE, states.REVOKED)
+    for name in ("left", "right"):
+        served.release(name)
+
+
+def test_progress_arrives_under_gevent_and_with_rpc(new_shop: NewShop, node: Cluster) -> None:
     shop = new_shop(node, result_backend="rpc://", task_track_started=True)
     shop.start_worker("--pool=gevent")
     check_progress(shop)

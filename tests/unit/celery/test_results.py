@@ -121,6 +121,19 @@ def test_only_a_success_is_final_and_can_still_be_forgotten(app: Celery, setting
     assert backend.store.unpack(stored) is None or "result_compression" in settings
 
 
+def test_large_progress_replaces_its_parts_but_not_those_of_a_success(app: Celery) -> None:
+    backend, key = app.backend, name_of(app.backend.get_key_for_task("t"))
+    backend.store_result("t", "a" * 500_000, "PROGRESS")
+    first = backend.store.read([key])[key]
+    for _ in range(2):
+        backend.store_result("t", "b" * 500_000, "PROGRESS")
+    assert backend.store.unpack(first) is None
+    assert backend.get_result("t") == "b" * 500_000
+    backend.mark_as_done("t", "c" * 500_000)
+    backend.store_result("t", "d" * 500_000, "PROGRESS")
+    assert backend.get_result("t") == "c" * 500_000
+
+
 def test_a_join_gets_more_results_than_one_poll_covers(app: Celery) -> None:
     backend, ids = app.backend, [f"t{number}" for number in range(1_200)]
     app.GroupResult("g", [*map(app.AsyncResult, ids)]).save()

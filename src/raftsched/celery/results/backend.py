@@ -14,7 +14,7 @@ from celery.result import ResultSet
 
 from raftsched.celery import sender_internals
 from raftsched.celery.broker import is_in_task
-from raftsched.celery.results import store, waiting
+from raftsched.celery.results import fences, store, waiting
 from raftsched.celery.results.chords import Chords
 from raftsched.celery.results.store import BackendUnavailable, Store, keep_of, name_of
 from raftsched.client.errors import RaftschedError
@@ -85,7 +85,14 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         if (own := _deferred_key.get()) is not None and own in names:
             self._deferred.flush(own)
         found = self.store.read(names)
-        return [self.store.unpack(found.get(name)) for name in names]
+        return [self._value_of(name, found.get(name)) for name in names]
+
+    def _value_of(self, name: str, stored: bytes | None) -> bytes | None:
+        """A large state may be replaced while its parts are read."""
+        while (value := self.store.unpack(stored)) is None and stored is not None:
+            if stored == (stored := self.store.read([name]).get(name)):
+                break
+        return value
 
     def set(self, key: bytes | str, value: bytes | str) -> None:
         self.store.write([self._put(name_of(key), value, keep_of(self.expires))])
@@ -115,11 +122,13 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             return result
         self._deferred.discard(key, waits=state != states.SUCCESS)
         put, joined = self._put(key, value, keep_s, is_final=state == states.SUCCESS), _joined.get()
+        if fence := fences.fence_for(task_id):
+            self.store.write([put], fence)
         if joined is not None and state in states.READY_STATES and _is_member(request) and request.id == task_id:
             self._chords.join(request, state, result, put)
             joined.append(request)
         else:
-            self.store.write([put])
+            self.store.write([put, *(self.store.replaced_parts(put) if is_progress else ())])
         return result
 
     def _encode_meta(self, task_id: str, result: Any, state: str, traceback: str | None, request: Any) -> Any:

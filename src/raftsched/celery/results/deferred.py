@@ -14,7 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from raftsched.celery.broker import TASK_PATIENCE_S, Broker, BrokerUnavailable
-from raftsched.client.calls import key_value_calls  # noqa: F401 (an import in the thread could be cut by a fork)
+from raftsched.celery.results import fences
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.client.key_values import KeyWrite
 from raftsched.client.transport import greenlets
@@ -44,6 +44,7 @@ class DeferredWrites:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = Broker(broker.url, broker.options)
+        self._writer = fences.progress_writer()
         # Guards the three fields below. Nothing waits while it holds this lock.
         self._lock = greenlets.native_lock()
         self._waiting: dict[str, _Entry] = {}
@@ -103,7 +104,7 @@ class DeferredWrites:
         try:
             found = self._broker.read_keys([key for key, entry in batch.items() if entry.reads])
             writes = (entry.decide(found[key].value if key in found else None) for key, entry in batch.items())
-            self._broker.write_keys([write for write in writes if write is not None])
+            self._broker.write_keys([write for write in writes if write is not None], self._writer)
         except (BrokerUnavailable, DisksNearlyFull):
             return False
         except Exception:

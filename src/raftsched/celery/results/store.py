@@ -14,6 +14,7 @@ from kombu.exceptions import OperationalError
 from raftsched.celery import large_values, refusals
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.options import SCHEME, read_backend_options, read_options
+from raftsched.client.calls.key_value_calls import Writer
 from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
 from raftsched.model import limits
 
@@ -45,14 +46,22 @@ class Store:
         with _as_backend_errors():
             refusals.check_backend_level(self.broker.cluster_level())
 
-    def write(self, writes: Sequence[KeyWrite]) -> list[SetStatus | None]:
+    def write(self, writes: Sequence[KeyWrite], writer: Writer | None = None) -> list[SetStatus | None]:
         with _as_backend_errors():
-            return self.broker.write_keys(writes)
+            return self.broker.write_keys(writes, writer)
 
     def read(self, keys: Sequence[str]) -> dict[str, bytes]:
         """Returns the stored form of each key that has a value."""
         with _as_backend_errors():
             return {key: one.value for key, one in self.broker.read_keys(keys).items() if one.value}
+
+    def replaced_parts(self, put: KeyWrite) -> list[KeyWrite]:
+        """Returns the deletes for the parts of a large value that `put` replaces with another large one."""
+        if not put.value.startswith(_REFERENCE):
+            return []
+        with _as_backend_errors():
+            before = self.broker.read_keys([put.key]).get(put.key)
+        return [] if before is None or before.final or before.value == put.value else part_deletes(before.value)
 
     def changes(self, versions: Mapping[str, int], wait_s: float, timeout_s: float) -> dict[str, KeyValue]:
         with _as_backend_errors():
