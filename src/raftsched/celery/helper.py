@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
 
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import Call, Frames, Setup, frame
@@ -80,6 +81,16 @@ class Helper:
             return None
         return list(self._frames.read(data)) if data else None
 
+    def finish(self, may_wait: Callable[[], bool]) -> None:
+        """Waits until the cluster has confirmed all outcomes, but only while `may_wait` and the helper responds."""
+        self.call("finish")
+        self._socket.settimeout(_EXIT_TIMEOUT_S)
+        with contextlib.suppress(TimeoutError):
+            while may_wait() and (calls := self.read()) is not None:
+                _log_all(calls)
+                if ("finished",) in calls:
+                    return
+
     def close(self) -> int:
         """Lets the helper report the last outcomes and end its session. Returns its exit status."""
         self.call("close")
@@ -88,13 +99,17 @@ class Helper:
         self._socket.settimeout(_EXIT_TIMEOUT_S)
         with self._socket, contextlib.suppress(TimeoutError):
             while (calls := self.read()) is not None:
-                for _, name, level, text in (call for call in calls if call[0] == "log"):
-                    log(name, level, text)
+                _log_all(calls)
         try:
             return self._process.wait(1.0)
         except subprocess.TimeoutExpired:
             self._process.kill()
             return self._process.wait()
+
+
+def _log_all(calls: list[Call]) -> None:
+    for _, name, level, text in (call for call in calls if call[0] == "log"):
+        log(name, level, text)
 
 
 def log(name: str, level: int, text: str) -> None:

@@ -34,7 +34,7 @@ from celery.platforms import EX_FAILURE
 
 from raftsched.celery import helper, internals, messages, revokes
 from raftsched.celery.beat.entries import PlainEntries
-from raftsched.celery.broker import Broker
+from raftsched.celery.broker import TASK_PATIENCE_S, Broker
 from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.messages import Message
@@ -234,6 +234,10 @@ class Intake:
             dropped = [one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request)]
             self._calls += [("start", one.lease, False) for one in dropped]
         self._call_helper(concurrency=0)
+        assert self._helper is not None
+        # Without its outcome, a task that has ended during an outage would be reported as lost, or run again.
+        until_s = time.monotonic() + min(TASK_PATIENCE_S, self._broker.options.visibility_timeout)
+        self._helper.finish(lambda: time.monotonic() < until_s and not internals.is_cold_shutdown())
         return self._stop_helper()
 
     def _start_helper(self) -> None:

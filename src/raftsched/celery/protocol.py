@@ -15,6 +15,7 @@
 | `listen(topics, cursor)`         | pass on these broadcasts                                                         |
 | `publish(topic, data)`           | send a broadcast                                                                 |
 | `sent(job, tick, outcome)`       | the response to `due`                                                            |
+| `finish()`                       | no task runs any more: call `finished` once the cluster has all outcomes         |
 | `close()`                        | the last call; without it, the helper takes the worker for dead                  |
 
 | The helper calls                            | Meaning                                                        |
@@ -26,6 +27,7 @@
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
 | `heard(received)`                           | the result of a poll for broadcasts                            |
 | `due(job, tick)`                            | a schedule has ticked: send its entry's task                   |
+| `finished()`                                | the response to `finish`                                       |
 | `tick(tokens)`                              | comes often; the outcomes under all other tokens are confirmed |
 | `log(logger, level, text)`, `failed(text)`  | a log record; the cluster has rejected the worker              |
 """

@@ -142,6 +142,22 @@ def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_nod
     assert "commands or events may have been lost" in worker.log_path.read_text()
 
 
+def test_a_warm_shutdown_in_an_outage_waits_to_report_its_tasks(new_shop: NewShop, single_node: Cluster) -> None:
+    """No result is stored, so the next worker would report the one task as lost, and run the other again."""
+    shop = new_shop(single_node, result_backend=None)
+    worker = shop.start_worker("--pool=threads")
+    results = [shop.send("hold", "early"), shop.send("hold_late", "late")]
+    shop.wait_started("early", "late")
+    single_node.nodes[1].kill()
+    os.kill(worker.pid, signal.SIGTERM)
+    shop.release("early", "late")
+    until(lambda: worker.require_alive() or "the shutdown waits" in worker.log_path.read_text())
+    single_node.nodes[1].start()
+    until(lambda: not worker.alive)
+    for result in results:
+        shop.wait_state(result.id, JobState.SUCCEEDED)
+
+
 @pytest.mark.soak
 def test_an_outage_of_15_s_restarts_no_task_with_default_settings(new_shop: NewShop, tmp_path) -> None:
     with Cluster(tmp_path / "cluster", session_ttl_ms=10_000).running() as cluster:

@@ -29,6 +29,7 @@ T = TypeVar("T")
 _RETRY_PAUSE_S = 0.2
 _RESUME_TIMEOUT_S = 5.0
 _POSTPONED_MS = 2_000
+_QUIET_FINISH_S = 2.0
 _WORKER_DIED = Outcome(End.RETRIED, f"{WORKER_LOST_CLASS}: the Celery worker has died", (WORKER_LOST_CLASS,))
 # The handler of the leases that were taken over from an earlier helper, whose jobs only the Celery worker knows.
 _RESUMED = "celery.resumed"
@@ -76,6 +77,7 @@ class Leases:
         # Set when the Celery worker first names a queue, or ends. A session needs a queue.
         self._may_begin = asyncio.Event()
         self._is_stopping = False
+        self._finishing: asyncio.Task[None] | None = None
         # What the Celery worker has asked for. The session's concurrency is 0 instead while that worker does not read.
         self._queues: tuple[str, ...] = ()
         self._concurrency = 0
@@ -162,6 +164,20 @@ class Leases:
             held.outcome.set_result(outcome)
             if held.claim is not None or held.has_started:
                 self._ending.add(held)
+
+    def on_finish(self) -> None:
+        self._finishing = asyncio.create_task(self._finish())
+
+    async def _finish(self) -> None:
+        text = "the shutdown waits until the cluster has the outcomes of the last tasks; a cold shutdown does not"
+        warning = asyncio.get_running_loop().call_later(_QUIET_FINISH_S, logger.warning, text)
+        for held in list(self._ending):
+            await held.is_over.wait()
+        if (session := self._worker.session) is not None:
+            session.ack_buffer.flush()
+            await session.ack_buffer.wait_for(session.ack_buffer.unconfirmed_leases())
+        warning.cancel()
+        self._parent.call("finished")
 
     async def _claim(self, lease: Lease, held: _Held, key: str, revoke_key: str, earlier: list[_Held]) -> bool:
         for one in earlier:
