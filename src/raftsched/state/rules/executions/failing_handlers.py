@@ -9,7 +9,7 @@ scheduler/circuits.py explains the terms. A failure counts in these circuits:
 
 The failures of an ejected worker (outlier_detection.py) trip nothing, and neither do those that are usual for
 the handler (usual_failures.py). Failures begin no pace for the shell handler, because its jobs are unrelated commands,
-often on different hosts.
+often on different hosts. Nor do those of jobs with `fifo`, because a pace would let later jobs overtake them.
 
 Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 quick failures the pair trips, and starts
 16 jobs a second as before. Under a breaker it starts a probe every 1 to 15 s, and a failed probe costs no attempt.
@@ -288,7 +288,7 @@ class _FailureCounter:
             may_trip = circuit.score >= MIN_FAILURES and not circuit.opened_ms and not is_of_one_tenant
             if may_trip and not _is_of_one_worker(circuit, baseline, settings.namespace, now_ms):
                 may_pace = slot in (of_handler, of_pair) and _took_time(self._context, leased_ms)
-                may_pace &= pool.handler != SHELL_HANDLER
+                may_pace &= pool.handler != SHELL_HANDLER and not settings.fifo
                 self._trip_if_due(slot, circuit, baseline, slack, may_pace=may_pace)
         return is_spared
 

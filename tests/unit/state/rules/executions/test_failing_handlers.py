@@ -127,6 +127,12 @@ def test_failing_shell_commands_do_not_delay_those_of_other_hosts(node: Node) ->
     assert len(node.lease(node.open_session("db1"), 50, "db1").executions) == 50
 
 
+def test_failing_fifo_jobs_keep_their_turns(node: Node) -> None:
+    fleet = Fleet(node, 400, fifo=True)
+    assert fleet.run(4, down, permanent=True, error_classes=["OSError", LAST_ATTEMPT_CLASS]) == 400
+    assert not fleet.circuits.tripped
+
+
 def test_a_batch_after_a_trickle_is_not_paced_like_a_single_slot(node: Node) -> None:
     fleet = Fleet(node, 1)
     for _ in range(12):
