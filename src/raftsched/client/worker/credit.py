@@ -18,6 +18,9 @@ from raftsched.v1 import worker_pb2
 _COVER_MARGIN = 1.25
 _MIN_COVER_S = 0.1
 _WAIT_SHARE = 0.75
+# Handlers that claim their own starts wait for a commit each, and a lease in that commit nearly doubles its time. So
+# their worker leases in blocks: it prefetches the whole executions that it can finish in this time.
+_BLOCKS_COVER_S = 0.3
 # Handlers that take this long on average get no prefetch.
 _SLOW_HANDLER_S = 1.0
 # The mean handler time covers at least this many handlers, two for each slot, and `_MIN_COVER_S` of all slots' time.
@@ -123,7 +126,7 @@ class CreditPolicy:
         """Forgets the handlers that have finished, so that the target grows again from `concurrency`."""
         self._samples = self._samples_s = self._recent = 0.0
 
-    def target(self, *, interval_s: float = 0.0, confirm_s: float = 0.0) -> int:
+    def target(self, *, interval_s: float = 0.0, confirm_s: float = 0.0, in_blocks: bool = False) -> int:
         """Returns the current target, given the node's exchange interval and the time that it takes to confirm."""
         now_s, mean_s, wait_s = self._clock(), self.mean_handler_s, min(self._wait_s, _SLOW_HANDLER_S)
         slots = self._lowered if now_s < self._lowered_until_s else self._concurrency
@@ -134,8 +137,10 @@ class CreditPolicy:
             return slots
         # A slot that becomes free just after an exchange waits for the Confirm, the interval, and then the lease.
         cover_s = min(max(_COVER_MARGIN * (interval_s + 2 * confirm_s), _MIN_COVER_S), _WAIT_SHARE * wait_s)
-        prefetch = min(math.ceil(self._concurrency / mean_s * cover_s), int(self._recent))
-        return min(max(self._limit, self._concurrency), slots + prefetch)
+        prefetch = math.ceil(self._concurrency / mean_s * cover_s)
+        if in_blocks:
+            prefetch = max(prefetch, int(self._concurrency / mean_s * min(_BLOCKS_COVER_S, _WAIT_SHARE * wait_s)))
+        return min(max(self._limit, self._concurrency), slots + min(prefetch, int(self._recent)))
 
 
 @dataclass(slots=True)

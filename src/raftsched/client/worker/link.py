@@ -599,7 +599,9 @@ class Link:
 
     def _target(self, session: Session, home: NodeStream) -> int:
         self._policy.observe(self.pool.finished - self.pool.failed, self.pool.occupied_s())
-        return self._policy.target(interval_s=home.pace.interval_s, confirm_s=session.ack_buffer.confirm_s)
+        return self._policy.target(
+            interval_s=home.pace.interval_s, confirm_s=session.ack_buffer.confirm_s, in_blocks=session.has_own_starts
+        )
 
     def _outstanding(self) -> int:
         return sum(stream.credit.outstanding for stream in self._streams if stream.usable)

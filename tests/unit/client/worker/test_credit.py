@@ -52,6 +52,15 @@ def test_the_prefetch_covers_one_exchange_up_to_the_limit(
     assert Load(slots).run(handler_s, 100).target(interval_s=interval_s, confirm_s=confirm_s) == slots + prefetch
 
 
+@pytest.mark.parametrize(
+    ("slots", "handler_s", "prefetch"), [(2, 0.021, 28), (4, 0.21, 5), (1, 0.21, 1), (4, 0.7, 1), (4, 1.01, 0)]
+)
+def test_a_worker_that_leases_in_blocks_prefetches_more_only_of_quick_jobs(
+    slots: int, handler_s: float, prefetch: int
+) -> None:
+    assert Load(slots).run(handler_s, 100).target(confirm_s=0.002, in_blocks=True) == slots + prefetch
+
+
 def test_a_few_quick_jobs_allow_only_a_small_prefetch() -> None:
     assert Load(4).run(0.0001, 1).target() == 8
 
