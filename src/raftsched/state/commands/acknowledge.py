@@ -30,6 +30,7 @@ from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command may report. More would delay the commands behind it in the log.
@@ -92,10 +93,15 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
     leased, positions, stale = reports.match(context, blocks, START, lambda found: is_in(found, STARTED_BEFORE))
     if leased:
         reported_ms = arrays.ints(times_ms).repeat([len(one.executions) // keys.ID_BYTES for one in blocks])[positions]
-        started_ms, _ = run_times.bounded_each(context, leased["leased_ms"], reported_ms, reported_ms)
-        context.executions.write(leased.changed(status=ExecutionState.RUNNING, started_ms=started_ms))
-        context.accounts.count_running(leased)
+        start(context, leased, reported_ms)
     return Acknowledged(stale)
+
+
+def start(context: ApplyContext, leased: ExecutionBatch, reported_ms: Ints) -> None:
+    """Makes one or more LEASED executions RUNNING, each from its reported time."""
+    started_ms, _ = run_times.bounded_each(context, leased["leased_ms"], reported_ms, reported_ms)
+    context.executions.write(leased.changed(status=ExecutionState.RUNNING, started_ms=started_ms))
+    context.accounts.count_running(leased)
 
 
 def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:

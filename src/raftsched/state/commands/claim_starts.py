@@ -14,12 +14,14 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
-from raftsched.state.commands.acknowledge import apply_started
+from raftsched.state.commands.acknowledge import start
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed, StartsClaimed
 from raftsched.state.rules.children import steps
-from raftsched.state.rules.executions.transitions import is_in
-from raftsched.store import arrays, id_columns, keys
+from raftsched.state.rules.executions.transitions import START, is_in
+from raftsched.store import arrays, id_columns
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1.worker_pb2 import ClaimStarts, StartClaim, StartOutcome
 
 # A start record is extended until its execution has ended.
@@ -47,35 +49,41 @@ def apply_claim_starts(context: ApplyContext, command: command_pb2.ClaimStarts) 
     """Grants the claims whose leases are valid. A session can claim only its own leases. Raises InvalidField."""
     if sum(checked_size(one.request) for one in command.sessions) > limits.START_CLAIMS_MAX:
         raise InvalidField(f"may have {limits.START_CLAIMS_MAX} claims in all", field="sessions")
-    profiles = _profiles_of_leases(context, command)
+    found, _ = context.executions.find(_named(command))
+    positions, profiles = _positions_of_leases(found), found["profile"].tolist()
+    claimed: set[int] = set()
     outcomes: list[list[StartOutcome]] = []
     granted: list[tuple[StartClaim, str, StartOutcome]] = []
     for one in command.sessions:
         outcomes.append(own := [])
         after = ((one.session, lease.token, each) for lease in one.request.after for each in lease.execution_ids)
-        for claim in one.request.claims if profiles.keys().isdisjoint(after) else ():
-            profile = profiles.get((one.session, claim.token, claim.execution_id))
-            own.append(StartOutcome(is_granted=profile is not None))
-            if profile is not None:
-                granted.append((claim, context.catalog.by_id([profile])[0].source.namespace, own[-1]))
+        for claim in one.request.claims if positions.keys().isdisjoint(after) else ():
+            at = positions.get((one.session, claim.token, claim.execution_id))
+            own.append(StartOutcome(is_granted=at is not None))
+            if at is not None:
+                claimed.add(at)
+                granted.append((claim, context.catalog.by_id([profiles[at]])[0].source.namespace, own[-1]))
     if granted:
         _change_keys(context, granted)
-        started = command_pb2.Started(started_ms=context.now_ms)
-        for claim, _, _ in granted:
-            started.blocks.add(token=claim.token, executions=keys.pack_id(claim.execution_id))
-        apply_started(context, started)
+        leased = found.take(arrays.ints(sorted(claimed)))
+        if starting := leased.where(is_in(leased, START)):
+            start(context, starting, arrays.ints([context.now_ms] * len(starting)))
     return StartsClaimed(outcomes)
 
 
-def _profiles_of_leases(context: ApplyContext, command: command_pb2.ClaimStarts) -> dict[tuple[int, int, int], int]:
-    """Returns the profiles of the named executions that are leased, by session, fencing token and execution id."""
+def _named(command: command_pb2.ClaimStarts) -> Ints:
+    """Returns the ids of all executions that the command names, in order."""
     requests = [one.request for one in command.sessions]
     named = {claim.execution_id for request in requests for claim in request.claims}
     named.update(each for request in requests for lease in request.after for each in lease.execution_ids)
-    found, _ = context.executions.find(arrays.unpack(id_columns.pack_ids(sorted(named))))
-    leased = found.where(is_in(found, [ExecutionState.LEASED, ExecutionState.RUNNING]))
-    leases = zip(leased["session"].tolist(), leased["token"].tolist(), leased.ids.tolist(), strict=True)
-    return dict(zip(leases, leased["profile"].tolist(), strict=True))
+    return arrays.unpack(id_columns.pack_ids(sorted(named)))
+
+
+def _positions_of_leases(found: ExecutionBatch) -> dict[tuple[int, int, int], int]:
+    """Returns the positions of those executions that are leased, by session, fencing token and execution id."""
+    leases = zip(found["session"].tolist(), found["token"].tolist(), found.ids.tolist(), strict=True)
+    is_leased = is_in(found, [ExecutionState.LEASED, ExecutionState.RUNNING]).tolist()
+    return {lease: at for at, lease in enumerate(leases) if is_leased[at]}
 
 
 def _change_keys(context: ApplyContext, granted: Sequence[tuple[StartClaim, str, StartOutcome]]) -> None:
@@ -90,7 +98,8 @@ def _change_keys(context: ApplyContext, granted: Sequence[tuple[StartClaim, str,
         if claim.read_key:
             change.claims.add(namespace=namespace, key=claim.read_key, read_only=True)
             outcomes.append(outcome)
-    results = dedup.apply_change_keys(context, change).results if outcomes else ()
+    tokens = {claim.execution_id: claim.token for claim, _, _ in granted}
+    results = dedup.apply_change_keys(context, change, tokens).results if outcomes else ()
     for asked, outcome, result in zip(change.claims, outcomes, results, strict=True):
         if asked.records_start:
             outcome.had_begun = not (isinstance(result, KeyClaimed) and result.token == asked.token)

@@ -20,7 +20,7 @@ From level 5 on, the keys of steps go to the execution's journal instead (rules/
 """
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
@@ -60,10 +60,13 @@ class _Changes:
         context: ApplyContext,
         completions: Sequence[command_pb2.CompleteKey],
         claims: Sequence[command_pb2.ClaimKey],
+        tokens: Mapping[int, int] | None = None,
     ) -> None:
         self._context = context
-        claimants = {claim.execution for claim in claims if not claim.read_only}
-        self._tokens = _tokens(context, claimants) if claimants else {}
+        if tokens is None:
+            claimants = {claim.execution for claim in claims if not claim.read_only}
+            tokens = _tokens(context, claimants) if claimants else {}
+        self._tokens = tokens
         self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
         self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
@@ -201,18 +204,22 @@ def _granted(token: int, expiry_ms: int) -> KeyClaimed:
     return KeyClaimed(True, False, b"", token, expiry_ms)
 
 
-def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) -> KeysChanged:
+def apply_change_keys(
+    context: ApplyContext, command: command_pb2.ChangeKeys, tokens: Mapping[int, int] | None = None
+) -> KeysChanged:
     """Applies many CompleteKey and ClaimKey requests, reading all their leases and rows at once.
 
     The effect is that of the single commands. A duplicate of the command is harmless: an ended lease stays ended, only
     a put changes a completed key, and each put is applied once.
+
+    A caller that has read the claims' valid leases already passes their `tokens`, by execution.
     """
     if len(command.completions) + len(command.claims) > limits.DEDUP_BULK_MAX_REQUESTS:
         raise InvalidField(
             f"one call takes at most {limits.DEDUP_BULK_MAX_REQUESTS:,} claims and completions together", field="claims"
         )
     completions, claims = command.completions[:], command.claims[:]
-    changes = _Changes(context, completions, claims)
+    changes = _Changes(context, completions, claims, tokens)
     results: list[Done | KeyClaimed | Rejected] = []
     for completion, row_key in zip(completions, changes.row_keys, strict=False):
         try:
