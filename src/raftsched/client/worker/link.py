@@ -393,9 +393,13 @@ class Link:
         session.ack_buffer.flush()
 
     def _has_prefetched_enough(self, session: Session, home: NodeStream) -> bool:
-        """Claims cause an exchange for each execution. Asking for one more each time would slow down every commit."""
-        waiting = self.pool.unfinished - self._slots
-        return session.has_own_starts and 2 * waiting > self._target(session, home) - self._slots
+        """Claims cause an exchange for each execution. Asking for one more each time would slow down every commit.
+
+        Unused credit counts as prefetched, because its lease may be on its way.
+        """
+        if not session.has_own_starts or (waiting := self.pool.unfinished - self._slots) < 0:
+            return False
+        return 2 * (waiting + self._outstanding()) > self._target(session, home) - self._slots
 
     def _on_renewed(self, stream: NodeStream, session: Session) -> None:
         """Records that a heartbeat was acknowledged on this stream.
