@@ -352,8 +352,13 @@ class Intake:
         if leases := [call[1] for call in calls if call[0] == "leased"]:
             self._helper.call("read", leases)
         self._read_s = time.monotonic()
-        for name, *args in calls:
-            getattr(self, f"_on_{name}")(*args)
+        # This turn runs the work that the calls post, so that work needs no turn of its own.
+        self._is_woken = True
+        try:
+            for name, *args in calls:
+                getattr(self, f"_on_{name}")(*args)
+        finally:
+            self._is_woken = False
         self._run_posted()
         self._advance()
 
