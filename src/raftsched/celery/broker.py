@@ -144,9 +144,9 @@ class Broker:
         limits_per_s = (rate(getattr(app.tasks.get(task_name), "rate_limit", None)) for app in self.apps)
         return float(next(filter(None, limits_per_s), 0))
 
-    def put_keys(self, values: Mapping[str, bytes]) -> None:
-        """Stores dedup keys for as long as the cluster allows."""
-        self._call(lambda client: client.put_keys(values, keep=limits.DEDUP_KEEP_MAX_MS / 1000), is_patient=True)
+    def put_keys(self, values: Mapping[str, bytes], keep_s: float = limits.DEDUP_KEEP_MAX_MS / 1000) -> None:
+        """Stores dedup keys, by default for as long as the cluster allows."""
+        self._call(lambda client: client.put_keys(values, keep=keep_s), is_patient=True)
 
     def get_key(self, key: str) -> bytes | None:
         return self._call(lambda client: client.get_key(key))

@@ -33,8 +33,9 @@ def send(broker: Broker, message: Message, queue: str, request_id: str) -> bool:
     reference, began_s = large_values.reference_of(owner, body), time.monotonic()
     request = broker.request_for(message, queue, request_id, reference)
     request.job.labels[LABEL] = reference
-    protection = KeyWrite.put(sending_key(reference), b"", keep=_SENDING_S)
-    broker.write_keys([protection, KeyWrite.join(REGISTRY, reference, keep=inf)])
+    # A cluster that refuses new jobs for lack of disk space refuses this call too, whereas it would accept the parts.
+    broker.put_keys({sending_key(reference): b""}, _SENDING_S)
+    broker.write_keys([KeyWrite.join(REGISTRY, reference, keep=inf)])
     large_values.write(broker, owner, body, inf)
     if time.monotonic() - began_s > _SENDING_S / 2:
         raise BrokerUnavailable(f"storing a message of {len(body):,} bytes has taken too long")

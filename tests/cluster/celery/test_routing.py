@@ -1,7 +1,10 @@
 """Bindings that services share, and messages that are too large for a payload."""
 
 import os
+import shutil
+from contextlib import closing
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,7 +17,7 @@ from raftsched.celery.body_registry import LABEL, REGISTRY, sending_key
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.helper_process.bodies import sweep
 from raftsched.client import Client, ExecutionState, JobState, KeyWrite
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import DisksNearlyFull, InvalidField
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
@@ -128,3 +131,14 @@ def test_a_message_above_the_limit_is_refused(shop: Shop, monkeypatch: pytest.Mo
     with pytest.raises(InvalidField, match="at most 4,300,000 are allowed"):
         shop.send("echo", LARGE)
     assert not bodies_of(shop)
+
+
+def test_a_send_that_full_disks_refuse_stores_no_body(new_shop: NewShop, tmp_path: Path) -> None:
+    # Two thirds of the reserve are left, so new jobs are refused, and results are not.
+    reserve = f"{shutil.disk_usage(tmp_path).free * 3 // 2 >> 20}MiB"
+    with closing(Cluster(tmp_path / "cluster", nodes=1, disk_reserve=reserve)) as cluster:
+        shop = new_shop(cluster.start())
+        until(lambda: any(one.kind.name == "NO_NEW_WORK" for one in shop.client.status().alarms), "work is refused")
+        with pytest.raises(DisksNearlyFull):
+            shop.send("echo", LARGE)
+        assert not bodies_of(shop)
