@@ -3,8 +3,10 @@
 import asyncio
 import math
 import random
+from abc import ABC, abstractmethod
 from collections import Counter
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
@@ -24,6 +26,7 @@ from tests.sim.world.timeline import SECOND_US, Violation
 from tests.unit.state.support.machines import QUEUE, create_command
 
 FAULTS_S = 90
+SESSION_TTL_MS = 10_000
 # The handlers' names, with their jobs' grace times. No outage is as long as that of "patient".
 GRACES_MS = {"ordinary": 0, "hasty": 15_000, "patient": 180_000}
 _JOBS_PER_HANDLER = 20
@@ -40,12 +43,49 @@ class Run:
     is_complete: bool = False
 
 
-class _Scenario:
+class LostContact(ABC):
+    """What the scenarios share in which workers lose contact: the workers and the faults."""
+
     def __init__(self, simulation: Simulation, start_worker: StartWorker, rng: random.Random) -> None:
         self._simulation, self._start_worker, self._rng = simulation, start_worker, rng
         self._workers: list[SdkWorker] = []
         # The positions of the killed workers.
         self._killed: set[int] = set()
+
+    @abstractmethod
+    def _add_worker(self) -> None: ...
+
+    def _cut_for_a_while(self, pairs: list[tuple[int, int]]) -> None:
+        directions = pairs + [(b, a) for a, b in pairs]
+        network, timeline = self._simulation.network, self._simulation.timeline
+        network.cut(directions)
+        timeline.after(int(self._rng.uniform(5, 40) * SECOND_US), lambda: network.heal(directions))
+
+    def _cut_off_worker(self) -> None:
+        worker = self._rng.choice(self._workers)
+        self._cut_for_a_while([(worker.number, node.number) for node in self._simulation.nodes])
+
+    def _isolate_nodes(self) -> None:
+        self._cut_for_a_while([(1, 2), (1, 3), (2, 3)])
+
+    def _kill_worker(self) -> None:
+        position = self._rng.choice([at for at in range(len(self._workers)) if at not in self._killed])
+        self._killed.add(position)
+        self._workers[position].kill()
+        self._add_worker()
+
+    def _crash_leader(self) -> None:
+        if leader := self._simulation.leader():
+            leader.crash(loses_power=True)
+
+    def _executions(self) -> dict[int, rows.ExecutionRow]:
+        stored = ExecutionReader(Writer(self._simulation.nodes[0].live.store)).scan()
+        return {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in stored}
+
+
+class _Scenario(LostContact):
+    def __init__(self, simulation: Simulation, start_worker: StartWorker, rng: random.Random) -> None:
+        super().__init__(simulation, start_worker, rng)
         self.runs: list[Run] = []
 
     def play(self) -> None:
@@ -94,38 +134,11 @@ class _Scenario:
         finally:
             run.ended_s = timeline.now_s
 
-    def _cut_for_a_while(self, pairs: list[tuple[int, int]]) -> None:
-        directions = pairs + [(b, a) for a, b in pairs]
-        network, timeline = self._simulation.network, self._simulation.timeline
-        network.cut(directions)
-        timeline.after(int(self._rng.uniform(5, 40) * SECOND_US), lambda: network.heal(directions))
-
-    def _cut_off_worker(self) -> None:
-        worker = self._rng.choice(self._workers)
-        self._cut_for_a_while([(worker.number, node.number) for node in self._simulation.nodes])
-
-    def _isolate_nodes(self) -> None:
-        self._cut_for_a_while([(1, 2), (1, 3), (2, 3)])
-
-    def _kill_worker(self) -> None:
-        position = self._rng.choice([at for at in range(len(self._workers)) if at not in self._killed])
-        self._killed.add(position)
-        self._workers[position].kill()
-        self._add_worker()
-
-    def _crash_leader(self) -> None:
-        if leader := self._simulation.leader():
-            leader.crash(loses_power=True)
-
     def _is_idle(self, recurring: list[int]) -> bool:
         self._simulation.timeline.run_until(self._simulation.timeline.now_us + 5 * SECOND_US)
         found = self._executions().values()
         counts = Counter(row.job for row in found)
         return all(counts[job] == 6 for job in recurring) and all(row.status in TERMINAL for row in found)
-
-    def _executions(self) -> dict[int, rows.ExecutionRow]:
-        stored = ExecutionReader(Writer(self._simulation.nodes[0].live.store)).scan()
-        return {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in stored}
 
     def _check(self) -> None:
         core = self._simulation.nodes[0].live
@@ -149,13 +162,20 @@ class _Scenario:
                 raise Violation(f"a job ran beside itself: {earlier}, {later}")
 
 
-def run_lost_contact(seed: int, directory: Path) -> list[Run]:
-    """Returns the handlers' runs. Raises Violation."""
-    settings = Settings(workers=0, clients=0, session_ttl_ms=10_000, log_keep_entries=None)
-    with quiet_logs(), closing(Simulation(seed, directory, settings)) as simulation, sdk_workers(simulation) as start:
+@contextmanager
+def healthy_cluster(seed: int, directory: Path) -> Iterator[Simulation]:
+    """Yields a simulation whose nodes are ready, and that has neither clients nor workers."""
+    settings = Settings(workers=0, clients=0, session_ttl_ms=SESSION_TTL_MS, log_keep_entries=None)
+    with quiet_logs(), closing(Simulation(seed, directory, settings)) as simulation:
         for node in simulation.nodes:
             node.start()
         simulation.until(20 * SECOND_US, simulation.is_healthy, "all nodes ready under one leader")
+        yield simulation
+
+
+def run_lost_contact(seed: int, directory: Path) -> list[Run]:
+    """Returns the handlers' runs. Raises Violation."""
+    with healthy_cluster(seed, directory) as simulation, sdk_workers(simulation) as start:
         scenario = _Scenario(simulation, start, random.Random(f"lost contact {seed}"))
         scenario.play()
         return scenario.runs

@@ -120,6 +120,8 @@ class Settings:
     verify_every_ms: int = 0
     # Whether handlers also record their starts and put keys, and workers change their sessions' queues.
     has_rare_calls: bool = False
+    # Whether a third of the jobs have the setting `fifo`.
+    has_fifo: bool = False
     # Whether alert rules are put and deleted.
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
@@ -164,6 +166,7 @@ class Settings:
             pauses_queues=seed % 3 == 0,
             has_alerts=seed % 4 == 1,
             has_rare_calls=seed % 4 == 3,
+            has_fifo=seed % 4 == 1,
             has_services=seed % 5 == 0,
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
@@ -287,6 +290,7 @@ class Simulation:
             client.pause_s, client.favoured = settings.client_pause_s, settings.favoured
             client.favoured += ("_create_block",) if settings.has_blocks else ()
             client.has_bursts, client.has_namespaces = settings.has_bursts, settings.has_namespaces
+            client.has_fifo = settings.has_fifo
         self.faults = Faults(
             settings.plan,
             timeline=self.timeline,

@@ -32,7 +32,10 @@ def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
 
 
 def test_a_cluster_keeps_its_promises_without_faults() -> None:
-    outcome = simulate(1, settings=Settings(fault_s=20.0, plan=FaultPlan(groups=()), bad_workers=0))
+    settings = Settings(fault_s=20.0, plan=FaultPlan(groups=()), bad_workers=0, has_rare_calls=True)
+    outcome = simulate(1, settings=settings)
+    assert "'put keys read'" in outcome.summary
+    assert "'written keys read'" in outcome.summary
     assert "1 elections" in outcome.summary
     assert "stale results" not in outcome.summary
 

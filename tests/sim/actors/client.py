@@ -81,7 +81,7 @@ class SimClient(ChangeCalls):
         self.pause_s = PAUSE_S
         # The names of the methods that are chosen much more often than the others.
         self.favoured: tuple[str, ...] = ()
-        self.has_bursts = self.has_namespaces = False
+        self.has_bursts = self.has_namespaces = self.has_fifo = False
         self._nodes = nodes
         self._timeline = timeline
         self._network = network
@@ -147,7 +147,7 @@ class SimClient(ChangeCalls):
         """Creates a single job that is due at once. The node fires and leases it in the entry that creates it."""
         record = self._record(depends=True)
         record.due_ms = record.asked_ms - self._rng.randint(0, 500)
-        draw_settings(record, self._rng, has_rates=self._is_level_4(), has_fifo=self._has_level(levels.FIFO_JOBS))
+        draw_settings(record, self._rng, has_rates=self._is_level_4(), has_fifo=self._may_use_fifo())
         await self._submit_creation([record])
 
     async def _create_batch(self) -> None:
@@ -200,6 +200,9 @@ class SimClient(ChangeCalls):
 
     def _is_level_4(self) -> bool:
         return self._has_level(levels.LEVEL_4)
+
+    def _may_use_fifo(self) -> bool:
+        return self.has_fifo and self._has_level(levels.FIFO_JOBS)
 
     def _has_level(self, level: int) -> bool:
         return all(node.is_responsive and node.live.engine.machine.level >= level for node in self._nodes)
@@ -402,7 +405,7 @@ class SimClient(ChangeCalls):
             # Due times are whole seconds, so that many jobs are due together.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
-            draw_settings(record, rng, has_rates=self._is_level_4(), has_fifo=self._has_level(levels.FIFO_JOBS))
+            draw_settings(record, rng, has_rates=self._is_level_4(), has_fifo=self._may_use_fifo())
         self._ledger.jobs[record.key] = record
         return record
 

@@ -107,10 +107,14 @@ class _HandlerCalls:
 
 
 class SdkWorker:
-    """One worker process. Pausing its `loop` makes it vanish without closing its connections."""
+    """One worker process. Pausing its `loop` makes it vanish without closing its connections.
 
-    def __init__(self, simulation: Simulation, number: int, worker: Worker) -> None:
+    With `run_grace_ms`, its handlers must claim their own starts, and they continue when the session lapses.
+    """
+
+    def __init__(self, simulation: Simulation, number: int, worker: Worker, run_grace_ms: int) -> None:
         self.number, self.loop = number, SimLoop(simulation.timeline)
+        self._run_grace_ms = run_grace_ms
         self._is_killed = False
         addresses = [f"{number}:{node.number}" for node in simulation.nodes]
         self._serving = self.loop.create_task(self._serve(addresses, worker))
@@ -127,7 +131,9 @@ class SdkWorker:
             recycling=Recycling(),
             stuck_after_s=DEFAULT_STUCK_AFTER_S,
             credentials=None,
+            stop_on_lapse=not self._run_grace_ms,
         )
+        serving.run_grace_ms = self._run_grace_ms
         serving.start()
         try:
             raise await serving.failed
@@ -148,7 +154,7 @@ StartWorker = Callable[[int, Sequence[str], Handlers], SdkWorker]
 
 
 @contextmanager
-def sdk_workers(simulation: Simulation) -> Iterator[StartWorker]:
+def sdk_workers(simulation: Simulation, *, run_grace_ms: int = 0) -> Iterator[StartWorker]:
     """Yields a function that starts a worker, given its slots, queues and handlers. Ends the workers afterwards."""
     started: list[SdkWorker] = []
 
@@ -156,7 +162,7 @@ def sdk_workers(simulation: Simulation) -> Iterator[StartWorker]:
         worker = Worker(["simulated:1"], name=f"w{len(started)}", queues=queues, concurrency=slots)
         for name, function in handlers.items():
             worker.handler(name)(function)
-        started.append(SdkWorker(simulation, FIRST_WORKER + len(started), worker))
+        started.append(SdkWorker(simulation, FIRST_WORKER + len(started), worker, run_grace_ms))
         return started[-1]
 
     with ExitStack() as stack:
