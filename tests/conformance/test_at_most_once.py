@@ -207,7 +207,7 @@ async def test_a_run_succeeds_once_across_a_network_gap(programs: dict[str, list
 
             async with FaultyProxy(node, listen=network.address):
                 for job, worker in zip(jobs, workers, strict=True):
-                    assert (job.at_most_once, job.at_most_once_grace) == (True, timedelta(minutes=10))
+                    assert (job.fifo, job.at_most_once, job.at_most_once_grace) == (True, True, timedelta(minutes=10))
                     await client.wait_result(job, DEADLINE_S)
                     execution = await client.get_execution((await client.get(job.id)).last_execution_id)
                     assert (execution.attempt, worker.lines) == (1, [f"begin {execution.id}"])

@@ -60,7 +60,7 @@ func main() {
 		calls(must(raftsched.NewClient(raftsched.Config{Timeout: must(time.ParseDuration(os.Args[2] + "ms"))})))
 	case "fax":
 		fax := raftsched.NewTask[string, any]("hold", raftsched.AtMostOnce(), raftsched.AtMostOnceGrace(10*time.Minute))
-		fmt.Println(must(fax.Create(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[3], raftsched.Queue(os.Args[2]))).Id)
+		fmt.Println(must(fax.Create(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[3], raftsched.Queue(os.Args[2]), raftsched.FIFO())).Id)
 	case "keys":
 		keys(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	case "tour":

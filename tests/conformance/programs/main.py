@@ -483,7 +483,7 @@ def keys(namespace: str) -> None:
 
 def fax(queue: str, path: str) -> None:
     with SyncClient() as client:
-        say(client.create("hold", queue=queue, payload=path, at_most_once=True, at_most_once_grace=600).id)
+        say(client.create("hold", queue=queue, payload=path, at_most_once=True, at_most_once_grace=600, fifo=True).id)
 
 
 def say_error(error: RaftschedError) -> None:

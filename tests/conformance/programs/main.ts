@@ -338,7 +338,7 @@ try {
   if (mode === "keys") await keys(new Client(), name);
   if (mode === "fax") {
     const fax = task("hold", { payload: text, atMostOnce: true, atMostOnceGraceMs: 600_000 });
-    say((await new Client().send(fax, process.argv[4], { queue: name })).id);
+    say((await new Client().send(fax, process.argv[4], { queue: name, fifo: true })).id);
   }
   if (mode === "calls") await calls(new Client({ timeoutMs: Number(name) }));
   if (mode === "misspell") await misspell(name);
