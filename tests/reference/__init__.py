@@ -1,8 +1,8 @@
 """Applies random operations to a model and to one real node, and compares them; see docs/testing.md.
 
-The model has no roles, rate limits, jitter, changes of schedule or calendars that move ticks, and does not check a
-job's place in its queue. No job name moves between a step and a single job, and no declared job depends on a step. Lost
-leases, and commands between the slices of a large spawn or cancel, are left to the simulator.
+The model has no roles, rate limits, jitter, changes of schedule or calendars that move ticks, and checks a job's
+place in its queue only with `fifo`. No job name moves between a step and a single job, and no declared job depends on a
+step. Lost leases, and commands between the slices of a large spawn or cancel, are left to the simulator.
 
 Where the manual allows several outcomes, the model copies the node's choice:
 

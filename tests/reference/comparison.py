@@ -88,6 +88,7 @@ def _of_job(world: World, job: Job) -> str | None:
         "state": (real.state, real.state if is_retiring else job.state),
         "namespace": (real.namespace, spec.namespace),
         "tenant": (real.tenant, spec.tenant),
+        "setting fifo": (real.fifo, spec.fifo),
         "upstreams": (sorted(real.depends_on), sorted(one.id for one in job.upstreams)),
         "settings": (
             (

@@ -422,8 +422,9 @@ def _lease(world: World, step: Step, limit: int) -> list[Execution]:
             world.tokens |= dict.fromkeys(leased.executions, leased.token)
             rules.check_input(world, leased, [by_id[number] for number in leased.executions])
         world.node.apply(command)
-        if "limits" not in world.features:
+        if world.features.isdisjoint(("limits", "fifo")):
             rules.check_shares(world, taken)
+        rules.check_fifo(world, taken)
         for one in taken:
             world.model.lease(one)
     if "limits" in world.features:

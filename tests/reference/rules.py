@@ -35,6 +35,7 @@ RULES = {
     16: "A journal has each call once. A handled failure is final, and progress resets the attempts.",
     17: "An open breaker admits only probes, which cost no attempts. After an outage, all waiting work runs.",
     18: "Replays and other runs of a job wait exactly while its overlap policy has no place for them.",
+    19: "An execution with `fifo` overtakes no other such execution that could start.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -107,6 +108,20 @@ def check_shares(world: World, taken: list[Execution]) -> None:
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
             raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")
+
+
+def check_fifo(world: World, taken: list[Execution]) -> None:
+    """Checks rule 19. The order is that of the ids, which executions get when their jobs fire."""
+    ready = [one for one in world.model.executions() if one.state == "WAITING" and one not in taken]
+    for older in ready:
+        spec = older.spec
+        is_ready = spec.fifo and world.seen.executions[older.id].state == "PENDING"
+        is_ready = is_ready and (older.deadline_ms is None or older.deadline_ms > world.model.now_ms)
+        if is_ready and not (spec.concurrency_key or outages.tripped(world, older)):
+            for one in taken:
+                is_rival = one.spec.fifo and (one.spec.namespace, one.spec.tenant) == (spec.namespace, spec.tenant)
+                if is_rival and one.id > older.id and not is_tenant_full(spec, world.model.running(besides=older)):
+                    raise RuleBroken(19, f"execution {one.id} has overtaken execution {older.id}")
 
 
 def check_limits(world: World, taken: list[Execution], asked: int) -> None:

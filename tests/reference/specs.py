@@ -161,6 +161,7 @@ class Specs:
             **({"tenant": TENANT} if self._draws("limits") else {}),
             **({"concurrency_key": "printer"} if self._draws("limits") else {}),
             at_most_once=self._draws("at most once"),
+            fifo=self._draws("fifo"),
             **settings,
         )
 
@@ -222,6 +223,7 @@ def describe(resource: Resource | Node) -> str:
         f"max_delay {spec.max_delay}": spec.max_delay,
         "tenant": spec.tenant,
         "concurrency key": spec.concurrency_key,
+        "fifo": spec.fifo,
         "kept 1 s": spec.retention,
     }
     return f"{resource.name or 'job'}({', '.join(parts + [text for text, is_set in optional.items() if is_set])})"

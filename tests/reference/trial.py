@@ -48,6 +48,8 @@ _OUTAGE_CHANCES = {"outages": 0.6, "breakers": 0.7}
 FIRST_OUTAGE_SEED = 4_000
 _AT_MOST_ONCE_CHANCES = {"at most once": 0.9}
 FIRST_AT_MOST_ONCE_SEED = 5_000
+_FIFO_CHANCES = {"fifo": 0.9}
+FIRST_FIFO_SEED = 6_000
 # With an odd seed, ids leap before these steps, as they do at a restore.
 _RESTORED_AT = (12, 40)
 _MOST_RECOVERY_STEPS = 100
@@ -84,6 +86,7 @@ def features_of(seed: int) -> frozenset[str]:
     chances = chances | _SEARCH_CHANCES if seed >= FIRST_SEARCH_SEED else chances
     chances = chances | _OUTAGE_CHANCES if seed >= FIRST_OUTAGE_SEED else chances
     chances = chances | _AT_MOST_ONCE_CHANCES if seed >= FIRST_AT_MOST_ONCE_SEED else chances
+    chances = chances | _FIFO_CHANCES if seed >= FIRST_FIFO_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
