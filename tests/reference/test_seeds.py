@@ -30,8 +30,8 @@ SEARCH_SEEDS = (3003, 3006)
 OUTAGE_SEEDS = (4037,)
 # Seed 5013 has jobs that start at most once, and its bulk replay crosses the ids that restores have skipped.
 AT_MOST_ONCE_SEEDS = (5013,)
-# Seed 6000 has jobs with `fifo`, under limits.
-FIFO_SEEDS = (6000,)
+# In seed 6007, fair shares would reorder the jobs that have `fifo`.
+FIFO_SEEDS = (6007,)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
@@ -47,7 +47,7 @@ def test_the_rules_hold_while_every_operation_is_drawn() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6001, 6003])
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003])
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))
