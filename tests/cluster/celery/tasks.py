@@ -191,7 +191,7 @@ def compute(self: Task, name: str, steps: int, holds: bool = True) -> str:
 
 
 @shared_task(name="shop.report", bind=True)
-def report(self: Task, name: str) -> None:
+def report(self: Task, name: str, size: int = 0) -> None:
     """Reports progress until it is killed, and once more after that."""
     try:
         _start(name)
@@ -199,7 +199,7 @@ def report(self: Task, name: str) -> None:
             self.update_state(state="PROGRESS")
             time.sleep(0.001)
     finally:
-        self.update_state(state="PROGRESS")
+        self.update_state(state="PROGRESS", meta="x" * size)
 
 
 @shared_task(name="shop.repeat")

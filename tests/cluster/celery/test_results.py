@@ -30,17 +30,19 @@ def test_progress_arrives_while_a_task_computes_and_never_after_its_end(served: 
     check_progress(served)
 
 
-def test_progress_does_not_replace_the_state_of_a_killed_task(served: Shop) -> None:
-    limited, terminated = served.call("report", "limited", time_limit=1).delay(), served.send("report", "terminated")
+@pytest.mark.parametrize("size", [0, 500_000])
+def test_progress_does_not_replace_the_state_of_a_killed_task(served: Shop, size: int) -> None:
+    limited = served.call("report", f"limited-{size}", size, time_limit=1).delay()
+    terminated = served.send("report", f"terminated-{size}", size)
     until(lambda: terminated.state == "PROGRESS")
     terminated.revoke(terminate=True)
     served.wait_idle()
     # Two further tasks run at once only when the pool has replaced both processes.
-    for name in ("left", "right"):
+    for name in (f"left-{size}", f"right-{size}"):
         served.send("hold", name)
         served.wait_started(name)
     assert (limited.state, terminated.state) == (states.FAILURE, states.REVOKED)
-    for name in ("left", "right"):
+    for name in (f"left-{size}", f"right-{size}"):
         served.release(name)
 
 

@@ -116,9 +116,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         key, value = self._key_of(task_id), self._encode_meta(task_id, result, state, traceback, request)
         keep_s = keep_of(self.failure_expires if state == states.FAILURE else self.expires)
         is_progress = state not in states.READY_STATES and state != states.RETRY
-        if is_progress and is_in_task() and current_task.request.id == task_id and (stored := store.inline(value)):
-            _deferred_key.set(key)
-            self._deferred.put(KeyWrite.put(key, stored, keep=keep_s))
+        if is_progress and is_in_task() and current_task.request.id == task_id:
+            self._store_progress(self._put(key, value, keep_s))
             return result
         self._deferred.discard(key, waits=state != states.SUCCESS)
         put, joined = self._put(key, value, keep_s, is_final=state == states.SUCCESS), _joined.get()
@@ -130,6 +129,20 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         else:
             self.store.write([put, *(self.store.replaced_parts(put) if is_progress else ())])
         return result
+
+    def _store_progress(self, put: KeyWrite) -> None:
+        """Only the thread writes a running task's progress, so the fence of a kill (fences.py) stops all of it."""
+        _deferred_key.set(put.key)
+        is_large = store.inline_value(put.value) is None
+        if is_large:
+            self._deferred.discard(put.key)
+        deletes = self.store.replaced_parts(put)
+        self._deferred.put(put)
+        if is_large:
+            # The next large state has to find this one, to delete its parts.
+            self._deferred.flush(put.key)
+        if deletes:
+            self.store.write(deletes)
 
     def _encode_meta(self, task_id: str, result: Any, state: str, traceback: str | None, request: Any) -> Any:
         meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
