@@ -140,7 +140,8 @@ class Intake:
         # How many of them have lost their lease, and how many are messages for other consumers.
         self._unleased = self._not_tasks = 0
         # The latest final outcomes, by identity. If a session is lost before the cluster has confirmed one, the job may
-        # come back to this worker.
+        # come back to this worker. They hold only for one cluster: a restored one may lack a task's result and sends.
+        self._cluster_id = ""
         self._remembered: OrderedDict[tuple[int, str], Outcome] = OrderedDict()
         # What a new helper needs to take over from one that has died: the session's Welcome and queues, and the
         # outcomes that the cluster may not have yet.
@@ -405,8 +406,10 @@ class Intake:
 
     # --- the helper's calls ---
 
-    def _on_session(self, welcome: bytes) -> None:
-        self._welcome = welcome
+    def _on_session(self, welcome: bytes, cluster_id: str) -> None:
+        if cluster_id != self._cluster_id:
+            self._remembered.clear()
+        self._welcome, self._cluster_id = welcome, cluster_id
 
     def _on_part(self, lease: Lease, data: bytes | None) -> None:
         if data is None:

@@ -20,7 +20,7 @@
 
 | The helper calls                            | Meaning                                                        |
 |---------------------------------------------|----------------------------------------------------------------|
-| `session(welcome)`                          | the further leases belong to this session                      |
+| `session(welcome, cluster_id)`              | the further leases belong to this session                      |
 | `part(lease, data)`                         | a piece of a large body, before `leased`; None drops them all  |
 | `leased(lease, queue, payload, …)`          | a job has arrived; `Intake._on_leased` lists all the arguments |
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |

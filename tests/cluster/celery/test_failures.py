@@ -2,8 +2,10 @@
 
 import itertools
 import os
+import shutil
 import signal
 import time
+from pathlib import Path
 
 import pytest
 from celery import chain, chord, states
@@ -13,6 +15,7 @@ from raftsched.client import ExecutionState, JobState
 from raftsched.client.transport import breaker
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
+from tests.cluster.commands import command
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
 from tests.waiting import DEADLINE_S, sleep_while, until
 
@@ -250,3 +253,23 @@ def test_a_frozen_worker_keeps_no_task_from_the_others(shop: Shop) -> None:
     frozen.thaw()
     assert shop.get(shop.send("note", "afterwards")) == "afterwards"
     assert shop.starts == dict.fromkeys([*names, "afterwards"], 1)
+
+
+@pytest.mark.soak
+def test_a_task_that_has_run_since_the_backup_runs_again_after_a_restore(
+    new_shop: NewShop, single_node: Cluster, tmp_path: Path
+) -> None:
+    """Its worker remembers its success, but the restored cluster has neither its result nor its chain's next link."""
+    shop, backup, node = new_shop(single_node), tmp_path / "backup", single_node.nodes[1]
+    result = chain(shop.call("add", 1, 1), shop.call("add", 1, 2), app=shop.app).delay()
+    until(lambda: single_node.api.executions(shop.jobs(result.parent.id)[0].id))
+    command("cluster", "backup", backup, nodes=single_node.addresses.values())
+    shop.start_worker("--pool=solo")
+    shop.wait_idle()
+    node.kill()
+    shutil.rmtree(single_node.data_dir(1))
+    command("restore", backup, "--data", single_node.data_dir(1), "--id", 1, "--cluster-id", "restored")
+    config = single_node.directory / "node-1.toml"
+    config.write_text(f'cluster_id = "restored"\n{config.read_text()}')
+    node.start()
+    assert shop.get(result) == 3

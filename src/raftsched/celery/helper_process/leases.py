@@ -230,7 +230,7 @@ class Leases:
             return held
         if (session := _session_of(context)) is not self._announced:
             self._announced = session
-            self._parent.call("session", session.welcome.SerializeToString())
+            self._parent.call("session", session.welcome.SerializeToString(), session.welcome.cluster_id)
         # A claim cannot be undone. So a lease that returns a claimed task unstarted names a fresh key in its progress.
         key = "" if (progress := context.last_progress) is None else str(progress.value)
         details = (context.scheduled_for, context.max_attempts - context.attempt, key, held.unread_since_s)
