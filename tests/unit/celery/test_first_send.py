@@ -54,6 +54,16 @@ async def test_results_add_no_heavy_import(tmp_path: Path, node: str, backend: s
     assert not among(modules, HEAVY + HEAVY_FOR_CELERY)
 
 
+async def test_only_an_application_with_the_url_loads_the_transport_at_its_setup(tmp_path: Path, node: str) -> None:
+    source = """
+        Celery(broker="memory://").finalize()
+        assert not [name for name in sys.modules if name.startswith("raftsched")]
+        app.finalize()
+        assert "raftsched.celery.transport" in sys.modules
+    """
+    await output_of(tmp_path, node, CELERY, source)
+
+
 async def test_a_native_send_does_not_import_the_whole_client(tmp_path: Path, node: str) -> None:
     source = """
         import sys
