@@ -124,11 +124,15 @@ def test_every_setting_of_a_job_is_explained(settings: type) -> None:
     }
 
 
-def test_each_release_in_the_changelog_has_up_to_five_highlights_and_then_added_changed_and_fixed() -> None:
+def test_each_release_in_the_changelog_opens_with_changed_behaviour_and_then_up_to_five_highlights() -> None:
+    order = ("Before you upgrade", "Highlights", "Added", "Changed", "Fixed")
     _, *releases = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
     assert releases
     for release in releases:
         opening, *sections = release.split("\n### ")
         titles = [section.partition("\n")[0] for section in sections]
-        assert opening.count("\n- ") + opening.count("\n* ") <= 5, opening
-        assert titles == [title for title in ("Added", "Changed", "Fixed") if title in titles], opening
+        assert not re.search(r"^[-*] ", opening, re.MULTILINE), opening
+        assert titles == [title for title in order if title in titles], opening
+        # The first release had no existing programs to affect.
+        assert titles[0] == order[0] or release == releases[-1], opening
+        assert len(re.findall(r"^[-*] ", sections[titles.index("Highlights")], re.MULTILINE)) <= 5, opening
