@@ -5,6 +5,14 @@ or the disks are nearly full. For reads, it waits until the local state is as fr
 has a timeout.
 """
 
+# The API layer checks disk space and roles. The state machine cannot refuse work for full disks: free space differs
+# between nodes, and the command would already be in the log. So the receiving node decides. It makes a linearizable
+# read first, because it must not refuse the repeat of an accepted request.
+#
+# One interceptor checks the role of every call, so a new service needs no access code. A check in the state machine
+# could be corrected only with a new level. The price: a change that passed just before its token was revoked may still
+# be applied.
+
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar

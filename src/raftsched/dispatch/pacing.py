@@ -1,5 +1,13 @@
 """Derives the pace of a node's work from how long that work has taken. See "Pacing" in docs/design-decisions.md."""
 
+# Commands grow under a backlog. Small commands would take the capacity that a backlog needs. While all workers have
+# enough work, jobs that come due therefore fire together every 50 ms. A lease has up to 4,000 executions; more would
+# delay other commands for too long.
+#
+# A worker sizes its prefetch by the time that its handlers take. If it used its throughput, leases would shrink just
+# when the cluster is slow. For the same reason, it keeps its prefetch while a busy node leaves it idle. Failures are
+# batched no longer than successes, because they must arrive within the delay after a run timeout.
+
 import math
 from collections import OrderedDict
 

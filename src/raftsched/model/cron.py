@@ -11,6 +11,9 @@ In the two day fields, `?` means `*`. As in Vixie cron, a day must match both of
 Otherwise it must match at least one.
 """
 
+# Why this parser exists: croniter reads the range `0-0` as `*`, fails on `* * 1 * L0`, and fires 02:30 twice
+# when daylight saving time ends. It is also much slower.
+
 import re
 from bisect import bisect_left
 from calendar import monthrange

@@ -21,6 +21,10 @@ logarithm of the group's size. The byte selects a PENDING execution's ready queu
 flag BORROWS.
 """
 
+# An execution that crashes workers is isolated in shrinking groups. Running 4,096 suspects singly would take 4,096
+# leases in a row, and halving the set a dozen more crashes. Groups of 256, 16 and 1 need about 50 leases and six
+# crashes. The price: innocent suspects run with less concurrency.
+
 NONE = 0x00
 _ONCE = 0x10
 _GROUP = 0x20

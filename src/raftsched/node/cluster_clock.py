@@ -14,6 +14,10 @@ report their wall clocks to each other, and each compares its own with the media
 The time that a node uses by these rules is its *believed* time.
 """
 
+# Only a majority of all members can change the cluster's time. A jump forward runs jobs early, and nothing can undo
+# that. A majority of the connected members would not do: with two of five nodes down, two wrong clocks would outvote
+# the correct one. The price: a cluster of five that starts with two nodes down and one wrong clock elects no leader.
+
 import logging
 import threading
 from collections import deque

@@ -9,6 +9,16 @@ A new node joins as a learner, and the leader promotes it once it has caught up.
 transfer take the same path to the leader.
 """
 
+# Each membership entry contains the whole membership. The first leader writes its configured members as its first
+# entry, and snapshots include the membership. A node that joins later therefore never computes a majority from its own
+# settings, which may be outdated.
+#
+# A removed node never receives the entry that removes it. Suppose that only the removed node of three received that
+# entry, and the leader then died. The other survivor would need its vote. The removed node would refuse, because its
+# log is longer, and would not campaign, because it is no member. So replication to a node stops just before that entry,
+# and a leader transfers leadership before its own removal. The node learns of its removal when the others refuse its
+# connections.
+
 import logging
 from collections.abc import Callable
 from functools import partial

@@ -4,6 +4,15 @@
 survives a power loss, which limits log compaction.
 """
 
+# The store commits many entries at once. A commit for each entry would write the same pages again and again. So one
+# LMDB transaction stays open for 200 ms, or until a reader waits for it. Under a backlog it stays open for 0.8 s, and
+# for up to 2 s if commits are slow. After a crash, the node applies the uncommitted entries again from its log.
+# A change's response is read from the open transaction.
+#
+# The execution index, the outcomes in the history of queues, and the change feed's size are likewise written once for
+# each commit. Nodes commit after different entries, so the digest and the row budget must exclude these writes. Only a
+# verification compares them.
+
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Clock, StateMachine
 

@@ -8,6 +8,10 @@ rules/firing/fire_plan.py decides what happens to each job, and this module writ
 policies need an individual decision go to the reference path, fire_singly.py, afterwards.
 """
 
+# Most one-offs are due at once, so their create fires them. They enter the due index
+# only if older jobs are due, if their queues have enough ready executions, or beyond the first 2,000 of a batch. So
+# they overtake no job, and fire no more than the fire loop would. Workflows and `apply` always use the index.
+
 from itertools import compress
 from operator import not_
 

@@ -9,6 +9,9 @@ may override. Reclaim reads only what is due, from three sources. Each has its o
 * The data that is ordered by time anyway: dedup keys, sets, idempotency keys, audit records, grants, events, buckets.
 """
 
+# The leader removes old data through commands. All nodes must remove the same rows at the same log index, so retention
+# works through commands. The expiry index holds only hints, so that an update or a delete need not correct it.
+
 from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 

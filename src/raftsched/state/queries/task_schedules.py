@@ -12,6 +12,11 @@ The decision depends only on the replicated state. api/apply/task_schedules.py c
 worker concerned, and with that worker's rights. So nothing changes while no worker runs.
 """
 
+# Sessions decide which task schedules are live. During a rollout, two versions of an application each want their own
+# schedules, and neither knows which one will remain. So the cluster derives the live schedules from its workers'
+# sessions. Changes happen within a worker's call, so that they have a caller for roles and the audit trail. The price
+# is a poll every 4 s.
+
 import re
 from enum import Enum, auto
 from functools import cached_property

@@ -5,6 +5,8 @@ many rows adds them to the count, and code that reads large values adds their si
 budget is spent, a later command does the remaining work.
 """
 
+# From level 5 on, reading 2 KiB of a large value counts as a row, even if it is cached.
+
 from raftsched.store.writer import Writer
 
 # Writing this many rows takes about 30 ms of CPU time.

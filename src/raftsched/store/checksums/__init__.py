@@ -9,3 +9,9 @@ without them. A rewrite must first read its row, so it cannot give corrupt data 
 * `migration`: adds checksums to the rows of earlier levels.
 * `correction`: undoes flipped bits, for a salvage.
 """
+
+# Every row has a checksum. A corrupt index or counter does as much harm as a corrupt payload. So every row has four
+# bytes that each read verifies. A checksum of the whole state would be cheaper, but could be verified only by reading
+# everything.
+#
+# A node stops at a corrupt row instead of skipping it, since it would otherwise decide differently from its peers.

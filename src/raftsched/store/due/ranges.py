@@ -12,6 +12,11 @@ Invariant: the chunks in key order list every entry once, in key order.
 A row of levels 1 to 3 is a chunk of one range, except that it omits a count of 1. Such rows need no migration.
 """
 
+# The due index is a sorted array of exact times. Buckets of one second would fire jobs either early or up to a second
+# late, so the index has milliseconds. With a row for each job, every tick would delete one row and insert another, so
+# each shard is a sorted array, stored in small chunks. The price: rewriting a chunk takes two to three times the CPU
+# time of inserting a row, which shows if all of a command's jobs land in different chunks.
+
 import struct
 from collections.abc import Iterator
 from typing import NamedTuple

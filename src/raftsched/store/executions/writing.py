@@ -1,5 +1,10 @@
 """Writes executions: appends their new states as an execution block, points them at it, and frees their old blocks."""
 
+# Executions are changed as arrays, and appended. Python code for each execution would limit the throughput, so a
+# command changes its executions as one NumPy array. They come from all over the backlog, so changing them in place
+# would dirty a page each. They are appended as an execution block instead. The price is a fixed cost for each command,
+# and the rewriting of execution blocks that are mostly obsolete.
+
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 

@@ -4,6 +4,9 @@ Level 4 writes *narrow* rows, which have only the interned ids of these three pa
 each with its own copy of the settings. Whole rows are not migrated, and stay in use until the sweep removes them.
 """
 
+# Profiles share their settings. The tenant and the concurrency key are part of a profile, so that an execution needs
+# only one 4-byte id. There may then be a profile for each customer, so its row only refers to the settings.
+
 import struct
 from collections.abc import Sequence
 from functools import lru_cache

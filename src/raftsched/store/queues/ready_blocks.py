@@ -10,6 +10,11 @@ records are live, the block may be rewritten without the others. It is deleted w
 state/scheduler/cursors.py explains the cursors.
 """
 
+# The ready queue lives in memory, and is stored by appending. If every lane had its own rows, a lease across 10,000
+# tenants would dirty a page for every execution. So a command appends one ready block for each queue, which a lease
+# does not change. The price: each node rebuilds its lanes at startup, and needs 12 bytes of memory for a ready
+# execution and about 150 for a lane.
+
 import struct
 from collections.abc import Callable
 from typing import NamedTuple

@@ -35,3 +35,7 @@ Invariants:
 
 Cancels, replays and removals reach the children in bounded slices; see commands/family_work.py.
 """
+
+# A spawn is atomic. A worker uploads a long list of children in pages. If it died halfway, the next attempt might
+# compute a different list, and continuing would omit or repeat items. So no child is created before the last page. The
+# price: the list is written twice, and an interrupted upload starts over.

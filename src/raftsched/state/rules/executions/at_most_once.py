@@ -13,6 +13,14 @@ Invariant: an attempt that may have begun is never leased again, unless its work
 | of a snooze                                   | the attempt has failed                        | is snoozed  |
 """
 
+# A run that starts at most once has a longer lease. Its worker's session stays open, so the run keeps its overlap
+# policy, keys and limits by the rules for any lease. At the end of the grace time the worker stops the run, although it
+# might still finish. Otherwise the job's next run could start beside it on another worker.
+#
+# For Celery's tasks, the grace time belongs to the session instead of the job. Only the worker knows whether a task may
+# run again, and only a worker that claims its starts can use a grace time. So it also covers the jobs of earlier
+# senders.
+
 import numpy as np
 
 from raftsched.model.transitions import ExecutionState
