@@ -8,7 +8,13 @@ from typing import Any
 import click
 
 from raftsched.cli.access.admin_expiry import cluster_admins, visible_grants, warn_if_all_expire
-from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options, warn_of_reset_scope
+from raftsched.cli.access.grant_options import (
+    describe_grant,
+    grant_arguments,
+    grant_options,
+    warn_of_changed_role,
+    warn_of_reset_scope,
+)
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.protection import best_assessor, gap_fact
 from raftsched.cli.connection import Connection, connects
@@ -179,6 +185,7 @@ def grant(connection: Connection, person: str | None, certificate: str | None, r
         given = client.grant_role(kind, person or certificate or "", replace=replace, **grant_arguments(options))
     print_response(connection, given, escape_controls(describe_grant(given)))
     if old := next((one for one in before if one.name == given.name), None):
+        warn_of_changed_role(old, given)
         warn_of_reset_scope(old, given, options)
 
 

@@ -113,6 +113,16 @@ def scope_options(grant: Grant) -> str:
     return shlex.join(["--namespace", grant.namespace or "*", *queues])
 
 
+def warn_of_changed_role(old: Grant, new: Grant) -> None:
+    """Warns if a replacement has changed the role, which a rotation does only by mistake."""
+    if old.role != new.role:
+        warning = (
+            f"warning: {old.name} had the role {old.role.lower()}, and now has the role {new.role.lower()};"
+            f" to keep the earlier role, repeat the command with --role {old.role.lower()}"
+        )
+        click.echo(escape_controls(warning), err=True)
+
+
 def warn_of_reset_scope(old: Grant, new: Grant, options: dict[str, Any]) -> None:
     """Warns if a replacement has changed the namespace or the queues because their option was omitted."""
     resets_namespace = options["only_in"] is None and old.namespace != new.namespace

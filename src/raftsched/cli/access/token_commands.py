@@ -20,6 +20,7 @@ from raftsched.cli.access.grant_options import (
     grant_options,
     grant_row,
     scope_options,
+    warn_of_changed_role,
     warn_of_reset_scope,
 )
 from raftsched.cli.connection import Connection, connects
@@ -133,6 +134,7 @@ def create(
     # shown.
     _warn_of_remaining_admins([*filter(is_cluster_admin, before)], name, created.grant)
     if old:
+        warn_of_changed_role(old, created.grant)
         warn_of_reset_scope(old, created.grant, options)
 
 

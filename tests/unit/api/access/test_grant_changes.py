@@ -197,6 +197,19 @@ async def test_a_replacement_names_the_omitted_options_that_keep_the_scope(tmp_p
         assert scope in (await run(teams, "auth grant --person ann --role editor --replace")).stderr
 
 
+async def test_a_replacement_warns_if_it_changes_the_role(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        for command in ("token create workers --replace", "auth grant --person ann --replace"):
+            for _ in range(2):
+                assert "warning" not in (await run(teams, f"{command} --role editor")).stderr
+            lowered = await run(teams, f"{command} --role worker")
+            assert (lowered.exit_code, "warning" in lowered.stdout) == (0, False)
+            assert "had the role editor, and now has the role worker" in lowered.stderr
+        # The recipe in docs/operating/kubernetes-maintenance.md reads the role from the third column.
+        rows = (await run(teams, "token list --limit 10000")).stdout.splitlines()
+        assert ["workers", "token", "worker"] in [row.split()[:3] for row in rows]
+
+
 async def test_initial_tokens_are_created_once_in_a_clusters_life(tmp_path: Path) -> None:
     def starting_with(name: str) -> AuthSettings:
         grant = initial_grant(name, {"role": "admin", "sha256": token_hash(name * 32).hex()})
