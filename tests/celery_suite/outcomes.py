@@ -11,7 +11,7 @@ OUTCOMES_VARIABLE = "RAFTSCHED_TEST_OUTCOMES"
 BROKERS = ("redis", "raftsched")
 _CHANNELS = "it lists Redis's channels, to see the subscriptions of the backend"
 # The tests that are skipped on raftsched, and why. The first four look into Redis for the backend's own data. The
-# others meet differences of the broker that docs/from-celery.md names.
+# last meets a difference of the broker that docs/from-celery.md names.
 ONLY_FOR_REDIS = {
     "t/integration/test_canvas.py::test_chord::test_chord_on_error": "it reads the chord's sorted set from Redis",
     "t/integration/test_canvas.py::test_chord::test_redis_subscribed_channels_leak": _CHANNELS,
@@ -20,12 +20,6 @@ ONLY_FOR_REDIS = {
         for name in ("forget_cancels_subscription", "get_cancels_subscription")
     },
     "t/integration/test_inspect.py::test_Inspect::test_scheduled": "a countdown waits in the cluster, not in a worker",
-    **{
-        f"t/integration/test_group_chains.py::test_group_chains::test_pending_chord_keeps_header_errback[{level}-1]": (
-            "task protocol 1 is refused"
-        )
-        for level in (0, 2)
-    },
 }
 
 

@@ -9,7 +9,8 @@
 * CLAIMED: it has. If an earlier lease had claimed the task, it runs again only with `acks_late`.
 * RUNNING: the pool has the task.
 * DELEGATED: a custom consumer or a task's own `Strategy` has the message, and may be working on it. It counts as
-  running, and ends when it is acknowledged or rejected. A strategy that passes it on makes it WAITING.
+  running, and ends when it is acknowledged or rejected. A strategy that passes it on makes it WAITING, as Celery's own
+  does for task protocol 1, whose headers name no task.
 
 The lease lasts until the task has ended, whatever `acks_late` says. The helper leases quick tasks ahead, and passes
 each on when a slot becomes free. So a slow task holds up no others, and one commit lies between two tasks of a process.

@@ -16,7 +16,7 @@ from raftsched.v1.job_pb2 import BACKOFF_EXPONENTIAL, CreateJobRequest, Job, Ret
 # Every job of a Celery message has this label, and a task's job has its id under ID_LABEL.
 LABELS = {"sender": "celery"}
 ID_LABEL = "celery.id"
-# The handler of a message that is no task, such as one for a custom consumer.
+# The handler of a message whose headers name no task: one for a custom consumer, or one of task protocol 1.
 _PLAIN_HANDLER = "celery.message"
 # Attempts are used only when Celery requeues a task whose process has died or timed out. The task runs up to ten times.
 # The eleventh attempt only stores its failure, which ends its chord.

@@ -30,8 +30,6 @@ def check_release(version: str = celery.__version__) -> None:
 
 def check_app(app: Celery) -> None:
     """Checks the settings that concern senders as well as workers."""
-    if app.conf.task_protocol != 2:
-        raise InvalidField("must be 2, because version 1 hides a task's name in its body", field="task_protocol")
     backend = app.backend_cls or app.conf.result_backend
     # Where the package is installed, its entry point has replaced `rpc://`.
     is_rpc = isinstance(backend, str) and re.match(r"rpc\b(?!\.)|celery\.backends\.rpc", backend)

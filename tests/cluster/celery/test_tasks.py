@@ -24,6 +24,15 @@ def test_chains_groups_and_chords_work(served: Shop) -> None:
     assert served.get(flow.apply_async()) == list(range(0, 20, 2))
 
 
+def test_task_protocol_1_works(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, task_protocol=1)
+    shop.start_worker()
+    later, failing = shop.send("add", 1, 2, countdown=1), shop.send("charge", "ada", "unexpected")
+    assert shop.get(later) == 3
+    until(failing.failed)
+    shop.wait_idle()
+
+
 def test_a_frozen_chord_can_be_sent_again(served: Shop) -> None:
     flow = chord([served.call("add", 1, 1)], served.call("note", "again"), app=served.app)
     flow.freeze()

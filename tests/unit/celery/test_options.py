@@ -106,7 +106,6 @@ def test_the_tls_files_may_have_the_names_for_rabbitmq_or_redis(prefix: str) -> 
                 ("send_timeout", 0),
             )
         ),
-        ({"task_protocol": 1}, "task_protocol"),
         ({"result_backend": "celery.backends.rpc:RPCBackend"}, "result_backend"),
         ({"result_backend": "amqp://"}, "result_backend"),
         ({"event_queue_durable": True}, "event_queue_durable"),
