@@ -74,6 +74,7 @@ _EXPORTS = {
     "schedules": "Calendar CalendarRule CalendarUse FoldPolicy GapPolicy",
     "searches": "FailedStep FailedWorker FailureGroup Failures JobOrder",
     "sync": "SyncClient",
+    "tasks.named_schedules": "NamedSchedule",
     "tasks.sending": "DirectSender NotSentYet Outgoing Sender",
     "tasks.task": "Sent Task TaskCall",
     "tracing": "enable_tracing",
@@ -228,6 +229,7 @@ if TYPE_CHECKING:
     from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
     from raftsched.client.searches import FailedStep, FailedWorker, FailureGroup, Failures, JobOrder
     from raftsched.client.sync import SyncClient
+    from raftsched.client.tasks.named_schedules import NamedSchedule
     from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
     from raftsched.client.tasks.task import Sent, Task, TaskCall
     from raftsched.client.tracing import enable_tracing
@@ -422,6 +424,7 @@ __all__ = [
     "Load",
     "LoadMinute",
     "NameTaken",
+    "NamedSchedule",
     "NewToken",
     "NoQuorum",
     "NoResult",

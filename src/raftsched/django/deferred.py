@@ -14,6 +14,7 @@ from django.db.models import Max, QuerySet
 
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable, deliver_together
+from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.transport import request_ids
 from raftsched.django.models import OutboxRow
@@ -39,7 +40,7 @@ class _State(enum.Enum):
 
 
 class _Send:
-    """A send, signal or cancel that waits for one or more transactions, and is in the Batch of each.
+    """A send or other change that waits for one or more transactions, and is in the Batch of each.
 
     It leaves WAITING once: for DROPPED at the first rollback, or for DONE at the last commit.
     """
@@ -251,6 +252,8 @@ def _rows_set_aside(sends: Sequence[_Send]) -> Iterator[QuerySet[OutboxRow]]:
 def _describe(outgoing: Deliverable) -> str:
     if isinstance(outgoing, OutgoingCancel):
         return f"a cancel for {outgoing.cancel.handler}"
+    if isinstance(outgoing, OutgoingSchedule):
+        return f"a change of the schedule {outgoing.job_name}"
     if not isinstance(outgoing, Outgoing):
         return f"the signal {outgoing.request.signal!r} to {outgoing.handler}"
     handlers = ", ".join(sorted({str(spec.handler) for spec in outgoing.specs}))

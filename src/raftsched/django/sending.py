@@ -1,4 +1,4 @@
-"""Decides whether a job, signal or cancel is sent at once, written to the outbox, or deferred until a commit."""
+"""Decides whether a job, signal, cancel or schedule is sent at once, written to the outbox, or deferred to a commit."""
 
 import os
 from collections.abc import Sequence
@@ -11,6 +11,7 @@ from raftsched.client.errors import CannotCallHere
 from raftsched.client.stored_jobs import job_bytes
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable
+from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.django.application import app
@@ -74,6 +75,21 @@ class TransactionSender:
     async def adefer_cancel(self, cancel: OutgoingCancel) -> bool:
         return await _atake(cancel)
 
+    def defers_schedules(self) -> bool:
+        used = callers_connections()
+        return bool(
+            open_transactions(used) or untracked_transaction(used) or any(disconnected_without_autocommit(used))
+        )
+
+    async def adefers_schedules(self) -> bool:
+        return bool(open_transactions(callers_connections())) or await sync_to_async(self.defers_schedules)()
+
+    def defer_schedule(self, change: OutgoingSchedule) -> bool:
+        return _take(change)
+
+    async def adefer_schedule(self, change: OutgoingSchedule) -> bool:
+        return await _atake(change)
+
 
 def _are_blocks(transactions: Sequence[Transaction]) -> bool:
     """Whether there are any. Raises CannotCallHere for one outside `atomic()`, which the program may never commit."""
@@ -131,6 +147,11 @@ def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
         return [signal_row(outgoing)]
     if isinstance(outgoing, OutgoingCancel):
         return [cancel_row(outgoing)]
+    if isinstance(outgoing, OutgoingSchedule):
+        raise CannotCallHere(
+            f"the outbox cannot carry a change of the schedule {outgoing.job_name}: send a task that makes the change,"
+            f" or make it in transaction.on_commit(). {_SEND_AT_ONCE}"
+        )
     return new_rows(outgoing.specs, app.namespace, outgoing.request_id)
 
 

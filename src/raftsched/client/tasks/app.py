@@ -5,7 +5,6 @@ import inspect
 import pickle
 import reprlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from dataclasses import replace
 from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
@@ -19,7 +18,6 @@ from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
 from raftsched.client.transport.pem_files import PemFiles, Plaintext
-from raftsched.client.values import JobSpec
 
 if TYPE_CHECKING:
     import grpc
@@ -59,15 +57,13 @@ class TaskApp(Origin):
         self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
         # The queue of tasks that do not name one.
         self._task_queue = "default"
-        # A framework integration, such as the Django app, sets the next four attributes. The first is the name that it
+        # A framework integration, such as the Django app, sets the next three attributes. The first is the name that it
         # has derived for an application without an explicit name. Workers remove their application's schedules that no
         # task declares any more. Unrelated projects may get the same derived name, so that name alone does not prove
         # that a schedule is this application's.
         self._derived_application = ""
         # The application's packages, including those without tasks.
         self._packages: tuple[str, ...] = ()
-        # The time zone of a `cron` that names none. Empty means UTC.
-        self._time_zone = ""
         # Returns the setting that keeps the framework's worker command from serving a queue, or "" if it serves it.
         self._setting_without: Callable[[str], str] = lambda _queue: ""
 
@@ -170,11 +166,6 @@ class TaskApp(Origin):
         schedules = {name: self._with_time_zone(task.schedule) for name, task in self._tasks.copy().items()}
         is_unique = self.application not in ("", self._derived_application)
         return Registrar(schedules, self.application, is_unique=is_unique, packages=self._packages)
-
-    def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
-        if schedule is None or schedule.cron is None or schedule.time_zone:
-            return schedule
-        return replace(schedule, time_zone=self._time_zone)
 
     async def _in_namespace(self, calls: Callable[["Client"], Awaitable[R]], client: "Client") -> R:
         # A client that the application has assigned to `self.client` may have another namespace. The namespace is

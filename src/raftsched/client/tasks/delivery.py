@@ -11,15 +11,16 @@ from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.tasks.cancels import OutgoingCancel, deliver_deferred
+from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.client.transport import request_ids
 
-Deliverable = Outgoing | OutgoingSignal | OutgoingCancel
+Deliverable = Outgoing | OutgoingSignal | OutgoingCancel | OutgoingSchedule
 
 
 def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, RaftschedError]]:
-    """Delivers the sends, signals and cancels in order, and returns those that failed, each with its error.
+    """Delivers the sends and other changes in order, and returns those that failed, each with its error.
 
     A refused send does not affect the others. Each delivered send gets its `job_ids`. During an outage, the first call
     takes the send timeout, and the circuit breaker then fails the remaining ones at once.

@@ -5,6 +5,7 @@ provides the client for the delivery.
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
@@ -128,6 +129,13 @@ class Origin(Connected):
     """The application that a send comes from. `sender` applies to every send that names no other."""
 
     sender: Sender = DirectSender()
+    # The time zone of a `cron` that names none, which a framework integration may set. Empty means UTC.
+    _time_zone = ""
+
+    def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
+        if schedule is None or schedule.cron is None or schedule.time_zone:
+            return schedule
+        return replace(schedule, time_zone=self._time_zone)
 
     def _releasable_id(self, sender: Sender | None = None) -> str | None:
         """Returns a new request id that is released after its delivery, or None if the sender may need it longer."""

@@ -47,8 +47,8 @@ class KeySettings(TypedDict, total=False):
     max_delay: timedelta | float | None
 
 
-class TaskSettings(SharedSettings, KeySettings, total=False):
-    """The keyword arguments of `Worker.task`: the shared settings, plus the task's schedule."""
+class ScheduleSettings(TypedDict, total=False):
+    """The keyword arguments of `Task.recurring`: a schedule's timing and policies."""
 
     cron: str | None
     every: timedelta | float | None
@@ -70,6 +70,10 @@ class TaskSettings(SharedSettings, KeySettings, total=False):
     catch_up_limit: int
     catch_up_interval: timedelta | float | None
     pause_after_failures: int
+
+
+class TaskSettings(SharedSettings, KeySettings, ScheduleSettings, total=False):
+    """The keyword arguments of `Worker.task`: the shared settings, plus the task's schedule."""
 
 
 class SendSettings(SharedSettings, KeySettings, total=False):

@@ -37,6 +37,9 @@ async def wrong(user: Signup) -> None:
     welcome.send(user, delay=3)  # type: ignore[call-arg]
     welcome.using(delay=3).send(user, loud="yes")  # type: ignore[arg-type]
     welcome.using(cron="@daily")  # type: ignore[call-arg]
+    welcome.recurring("ada", cron="@daily").schedule("ada")  # type: ignore[arg-type]
+    welcome.recurring("ada", delay=3)  # type: ignore[call-arg]
+    await fetch.recurring("a", every=60).aschedule()  # type: ignore[call-arg]
     welcome.prepare(3)  # type: ignore[arg-type]
     await fetch.asend(b"a")  # type: ignore[arg-type]
     fetch.send("a").result().email  # type: ignore[attr-defined]  # noqa: B018

@@ -1,0 +1,57 @@
+"""The change of a named schedule waits for the commit, in order with the transaction's other calls."""
+
+from datetime import timedelta
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import transaction
+from django.test import TransactionTestCase, override_settings
+
+from raftsched.client import CannotCallHere, InvalidField
+from raftsched.django import app
+from raftsched.testing import LocalCluster
+from tests.shop.checks.check_signals import rolled_back
+
+HOUR = timedelta(hours=1)
+
+digests: list[int] = []
+
+
+@app.task
+def digest(user: int) -> None:
+    digests.append(user)
+
+
+class NamedSchedules(TransactionTestCase):
+    databases = "__all__"
+
+    def setUp(self):
+        digests.clear()
+        self.cluster = self.enterContext(LocalCluster(app))
+        self.hourly = digest.recurring("ada", every=HOUR)
+
+    def test_only_committed_changes_apply_and_in_their_order(self):
+        with transaction.atomic():
+            digest.send(0)
+            self.hourly.schedule(1)
+            digest.unschedule("ada")
+            async_to_sync(self.hourly.aschedule)(2)
+            with rolled_back():
+                self.hourly.schedule(3)
+            with pytest.raises(InvalidField, match="cron"):
+                digest.recurring("ada", cron="61 * * * *").schedule(4)
+            assert not self.cluster.jobs(digest)
+        with rolled_back():
+            async_to_sync(digest.aunschedule)("ada")
+        assert [job.name for job in self.cluster.jobs(digest)] == ["", self.hourly.job_name, self.hourly.job_name]
+        self.cluster.advance(HOUR)
+        assert digests == [0, 2]
+
+    @override_settings(RAFTSCHED={"OUTBOX": True})
+    def test_the_outbox_refuses_a_change_until_the_commit(self):
+        with transaction.atomic():
+            with pytest.raises(CannotCallHere, match="outbox"):
+                self.hourly.schedule(1)
+            transaction.on_commit(lambda: self.hourly.schedule(2))
+        self.cluster.advance(HOUR)
+        assert digests == [2]
