@@ -37,7 +37,8 @@ _FIELDS: dict[int, tuple[frozenset[str], tuple[str, ...]]] = {
 
 def check(call: WriteKeysRequest) -> None:
     """Raises InvalidField."""
-    if not 1 <= len(call.writes) <= (most := limits.DEDUP_BULK_MAX_REQUESTS):
+    most = limits.DEDUP_BULK_MAX_REQUESTS
+    if not 1 <= len(call.writes) <= most:
         raise InvalidField(f"{len(call.writes):,} writes; 1–{most} are allowed", field="writes", limit=str(most))
     if call.sequence >= _MAX_SEQUENCE:
         raise InvalidField(f"must be below {_MAX_SEQUENCE}", field="sequence")
