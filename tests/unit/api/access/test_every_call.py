@@ -131,6 +131,8 @@ async def over_http(http: Http, route: Route, request: Any, token: str, ids: dic
         kind = (
             "bulk" if "bulk" in route.path else "backfill" if "backfill" in route.path else found[1].removesuffix("_id")
         )
+        if route.method.name == "GetQueue":
+            return str(request.name)
         return str(ids.get(kind, "queue" if found[1] == "scope" else 1))
 
     path = re.sub(r"{(\w+)}", variable, route.path)
