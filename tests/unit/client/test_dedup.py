@@ -27,6 +27,7 @@ from raftsched.client import (
     SyncClient,
     Worker,
 )
+from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.dedup import Dedup, HandlerCalls
 from raftsched.client.threadless import ThreadlessClient
 from tests.unit.client import handlers_for_processes
@@ -145,8 +146,8 @@ async def test_a_key_is_completed_though_its_handler_is_stopped_meanwhile(monkey
         await may_respond.wait()
         completed.append(key)
 
-    monkeypatch.setattr(Client, "claim_key", claim)
-    monkeypatch.setattr(Client, "complete_key", complete)
+    monkeypatch.setattr(KeyCalls, "claim_key", claim)
+    monkeypatch.setattr(KeyCalls, "complete_key", complete)
 
     async def charge() -> None:
         calls = HandlerCalls(["127.0.0.1:1"], None)

@@ -19,6 +19,7 @@ from unittest import mock
 import pytest
 
 from raftsched.client import Client, Context, KeyClaim, Snooze, Worker, current_context, enable_tracing, tracing
+from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.spans import Spans
 from raftsched.client.worker import stalls, waits
@@ -138,7 +139,7 @@ async def facts_of_mix(seed: int) -> dict[int, set[tuple[object, ...]]]:
         mix = Mix(cluster)
         cluster.nodes[0].idle = True
         blocks = [block(b"cancel"), block(), block(b"drain")]
-        with mock.patch.multiple(Client, claim_key=mix.claim_key, complete_key=mix.complete_key):
+        with mock.patch.multiple(KeyCalls, claim_key=mix.claim_key, complete_key=mix.complete_key):
             async with serving(mix.worker) as served:
                 await cluster.until(lambda: cluster.connections)
                 for entries in blocks:
