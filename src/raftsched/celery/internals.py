@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import partial, wraps
 from typing import Any
 
-from billiard.einfo import ExceptionInfo
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import Celery, Task, beat, signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
@@ -348,7 +348,8 @@ class Watch:
             return original(*args, **kwargs)
 
     def _on_failure(self, original: Callable[..., Any], info: ExceptionInfo, *args: Any, **kwargs: Any) -> Any:
-        error = getattr(info.exception, "exc", info.exception)
+        # The prefork pool's pickling removes this wrapper. A Retry has an `exc` too, which is its cause.
+        error = info.exception.exc if isinstance(info.exception, ExceptionWithTraceback) else info.exception
         request = self._request
         recoveries = _watch_recoveries(request) if isinstance(error, _KILLED) else []
         try:

@@ -125,6 +125,13 @@ class _ReleasesItsRetry(Task):
         (Path(os.environ[DIRECTORY_VARIABLE]) / f"{args[0]}-again").touch()
 
 
+@shared_task(name="shop.autoretry_once", bind=True, autoretry_for=(KeyError,), default_retry_delay=0)
+def autoretry_once(self: Task) -> int:
+    if not self.request.retries:
+        raise KeyError("not yet")
+    return int(self.request.retries)
+
+
 @shared_task(name="shop.retry_once", bind=True, base=_ReleasesItsRetry)
 def retry_once(self: Task, name: str) -> int:
     if not self.request.retries:

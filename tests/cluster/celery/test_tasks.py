@@ -49,6 +49,14 @@ def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> Non
     served.wait_state(retried.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
 
 
+def test_a_retry_with_or_without_a_cause_ends_its_job_at_the_first_attempt(served: Shop) -> None:
+    for retried in (served.send("autoretry_once"), served.send("retry_once", "di")):
+        assert served.get(retried) == 1
+        served.wait_state(retried.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
+        executions = [served.client.get_execution(job.last_execution_id) for job in served.jobs(retried.id)]
+        assert [execution.attempt for execution in executions] == [1, 1]
+
+
 def test_a_task_can_requeue_itself(served: Shop) -> None:
     assert served.get(served.send("requeue_once", "dee")) == "dee"
     assert served.starts["dee"] == 2
