@@ -15,7 +15,7 @@ PACKAGE = Path("src/raftsched")
 _REPLICATED = ("released/test_golden_logs.py", "sim/test_seeds.py", "reference")
 # The tests that neither mirror nor import what they check: for each prefix of a path, patterns below tests/.
 FURTHER_TESTS = {
-    ".ci/": ("unit/test_suite.py",),
+    ".ci/": ("unit/test_suite.py", "artifacts"),
     "README.md": ("unit/test_docs_examples.py",),
     "bench/": ("*/test_bench_*.py",),
     "clients/": ("conformance",),
@@ -24,7 +24,7 @@ FURTHER_TESTS = {
     "docs/": ("unit/test_docs_*.py",),
     "examples/": ("unit/test_docs_examples.py",),
     "proto/": ("released/test_surface.py", "unit/api/calls", "unit/api/http"),
-    "pyproject.toml": ("unit/test_package.py", "cluster/test_lowest_versions.py"),
+    "pyproject.toml": ("artifacts", "unit/test_package.py", "cluster/test_lowest_versions.py"),
     "src/raftsched/api/apply/": ("unit/client/tasks/test_rollouts.py",),
     "src/raftsched/cli/": ("released/test_surface.py",),
     "src/raftsched/client/": ("released/test_surface.py",),

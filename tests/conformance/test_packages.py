@@ -1,12 +1,9 @@
 """The packages in clients/ pass their linters, their stubs are up to date, and their READMEs' commands work."""
 
-import json
-import re
 from pathlib import Path
 
 import pytest
 
-import raftsched
 from tests.conformance import builds
 from tests.conformance.builds import readme_commands, shell
 from tests.programs import require_program
@@ -51,13 +48,6 @@ def test_go_is_formatted_and_vetted() -> None:
 
 def test_typescript_is_formatted_and_linted() -> None:
     shell("npm run lint", builds.typescript_project().parent / "clone" / "clients" / "typescript")
-
-
-def test_the_packages_have_the_version_of_the_project() -> None:
-    version = raftsched.__version__
-    assert json.loads((CLIENTS / "typescript" / "package.json").read_text())["version"] == version
-    assert re.findall(r"<version>(.*?)<", (CLIENTS / "java" / "pom.xml").read_text())[0] == version
-    assert f"raftsched@v{version} " in "".join(readme_commands("go"))
 
 
 @pytest.mark.soak

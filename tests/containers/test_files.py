@@ -3,7 +3,6 @@
 from typing import Any
 
 import pytest
-import yaml
 
 from raftsched.cli.node.command import node
 from raftsched.cli.node.variables import unknown_variables
@@ -27,9 +26,7 @@ def test_hadolint_and_helm_find_nothing() -> None:
     assert "0 chart(s) failed" in output_of(tools("render") / "helm", "lint", "--strict", CHART)
 
 
-def test_all_files_name_this_release() -> None:
-    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert (chart["version"], chart["appVersion"]) == (VERSION, VERSION)
+def test_every_service_runs_the_image_of_this_release() -> None:
     assert {service["image"] for service in compose_services().values()} == {f"localhost/raftsched:{VERSION}"}
 
 

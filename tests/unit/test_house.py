@@ -471,7 +471,16 @@ def test_the_changelog_and_the_package_agree_on_the_version() -> None:
 
 
 @pytest.mark.parametrize(
-    "script", [".ci/run", ".ci/tools", ".ci/wine", "tests/run", "clients/generate", "cluster/demo", "docs/build"]
+    "script",
+    [
+        # .ci/venv is sourced, not run.
+        *(
+            relative(path)
+            for path in sorted(ROOT.glob(".ci/*"))
+            if path.is_file() and not path.suffix and path.name != "venv"
+        ),
+        *("tests/run", "clients/generate", "cluster/demo", "docs/build"),
+    ],
 )
 def test_scripts_can_be_run_and_parse(script: str) -> None:
     path = ROOT / script
