@@ -52,9 +52,7 @@ from typing import Any
 from bench.support.drain import Drain, measure_drain
 from bench.support.drain_curve import draw
 from bench.support.fill import WORKFLOW
-from bench.support.machine import describe_run
-
-RESULTS = Path(__file__).parent / "results"
+from bench.support.machine import OUT, describe_run
 
 
 def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) -> argparse.Namespace:
@@ -99,7 +97,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
         help="give up this long after the due time (300)",
     )
     parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON and PNG (bench/results)")
+    parser.add_argument("--out", type=Path, default=OUT, help="directory for the JSON and PNG (build/bench)")
     arguments = parser.parse_args(argv)
     if arguments.workflows:
         others = ("scattered", "recurring", "tenants", "payload_bytes", "settings", "priorities", "handler")

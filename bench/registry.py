@@ -6,7 +6,7 @@ One store grows to each size in order. At each size, the real state machine runs
 is clustered: it makes up a tenth of some id ranges, so its density is the same at every size. The second set is
 scattered at random over all newly added jobs. Then a real node starts on the store.
 
-100 million jobs need about 25 GB of disk and a quarter of an hour. The exit code is 1 if a target under `aims` was
+100 million jobs need about 25 GB of disk and half an hour or more. The exit code is 1 if a target under `aims` was
 missed.
 
 Output fields:
@@ -34,15 +34,13 @@ from statistics import median
 from typing import Any
 
 from bench.support.fill import QUEUE, Due, Registry, write_identity
-from bench.support.machine import describe_run
+from bench.support.machine import OUT, describe_run
 from bench.support.measure import bytes_on_disk
 from bench.support.memory import memory_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from tests.cluster.harness import Cluster, Machine
 from tests.waiting import until
-
-RESULTS = Path(__file__).parent / "results"
 
 # The number of executions per command, which is typical of a node's background loops.
 BATCH = 1_500
@@ -191,7 +189,7 @@ def main() -> int:
     parser.add_argument("--sizes", default="1000000,10000000", help="job counts, ascending (1000000,10000000)")
     parser.add_argument("--due", type=int, default=100_000, help="jobs that come due at each size (100,000)")
     parser.add_argument("--data", type=Path, help="parent directory for the store (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON result (bench/results)")
+    parser.add_argument("--out", type=Path, default=OUT, help="directory for the JSON result (build/bench)")
     arguments = parser.parse_args()
     sizes = [int(size) for size in arguments.sizes.split(",")]
     if sizes != sorted(sizes) or sizes[0] * DUE_TOGETHER < arguments.due:
@@ -216,7 +214,7 @@ def main() -> int:
     )
     arguments.out.mkdir(parents=True, exist_ok=True)
     text = json.dumps(document, indent=2)
-    (arguments.out / f"registry_{sizes[-1]}.json").write_text(text + "\n")
+    (arguments.out / "registry.json").write_text(text + "\n")
     print(text)
     return 0 if document["aims_met"] else 1
 

@@ -1,8 +1,8 @@
 """Measures what sending tasks costs a Django process, and how an outage of the cluster affects the site's other pages.
 
-    python -m bench.send [--python .venv/releases/0.3.0-*/venv/bin/python]
+    python -m bench.send [--python OTHER_CHECKOUT/.venv/bin/python]
 
-The exit code is 1 if a target under `aims` was missed. The target for CPU time needs `--python` with release 0.3.0.
+The exit code is 1 if a target under `aims` was missed.
 
 Output fields, for `this` release and for the `other` one:
 * import: what `raftsched.django` and one task add to a process that has imported Django. `rss_mb` includes the pages of
@@ -30,13 +30,12 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.support.machine import describe_run
+from bench.support.machine import OUT, describe_run
 from bench.support.measure import percentiles_ms
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import ROOT
 from tests.cluster.web_servers import get, serving
 
-RESULTS = Path(__file__).parent / "results"
 SITE = "bench.support.send_site"
 # Another release's environment lacks these packages, so both releases use this environment's.
 SHARED_PACKAGES = ("django", "asgiref", "sqlparse", "gunicorn", "packaging")
@@ -50,7 +49,6 @@ VISITOR_TIMEOUT_S = 20.0
 SLOW_MS = 100.0
 
 FIRST_SEND_AIM_MB = 10.0
-CPU_RATIO_AIM = 0.5
 SLOW_SHARE_AIM = 0.01
 
 
@@ -153,7 +151,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=9, help="rounds of sends (9)")
     parser.add_argument("--seconds", type=float, default=30.0, help="time of page requests in each state (30)")
     parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON result (bench/results)")
+    parser.add_argument("--out", type=Path, default=OUT, help="directory for the JSON result (build/bench)")
     arguments = parser.parse_args()
     if min(arguments.sends, arguments.rounds, arguments.seconds) < 1:
         parser.error("--sends, --rounds and --seconds must be at least 1")
@@ -177,8 +175,7 @@ def main() -> int:
     }
     if arguments.python:
         ratios = [own / other for own, other in zip(times_us["this"], times_us["other"], strict=True)]
-        document["send_cpu_ratio"] = measured["send_cpu_ratio"] = round(median(ratios), 2)
-        aims["send_cpu_ratio"] = CPU_RATIO_AIM
+        document["send_cpu_ratio"] = round(median(ratios), 2)
     missed = [name for name, aim in aims.items() if measured[name] > aim]
     document |= {"aims": aims, "aims_missed": missed, "aims_met": not missed}
     arguments.out.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,6 @@
 """Measures how job features, such as tenants or retries, change the throughput of bench.hot_bucket.
 
-    python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs | --release VERSION]
+    python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs]
 
 A shape is a variant of the workload with one such feature. Each round runs every shape once, on a new cluster.
 
@@ -8,7 +8,6 @@ Output fields of each shape:
 * drain_per_s: the jobs per second of each round. A job that is retried counts once.
 * of_plain: the median ratio of that rate to the rate of plain no-op jobs.
 * aim: the target for `of_plain`.
-* of_release: replaces `of_plain` with --release; the median ratio to the rate of the same shape on that release.
 * cpu_us_per_execution: the CPU time of all nodes and workers together.
 * node_mib: the highest private memory of any node.
 """
@@ -23,9 +22,8 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from bench import hot_bucket
-from bench.support.machine import describe_run
+from bench.support.machine import OUT, describe_run
 from bench.support.pairs import measure_pair
-from tests.released.releases import RELEASES, Released
 
 
 class Shape(NamedTuple):
@@ -92,27 +90,12 @@ def run_in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Resu
     return {name: summary(name, results, rates) | {"plain_per_s": rates} for name, (results, rates) in runs.items()}
 
 
-def compare_with_release(release: Released, names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
-    """Runs each shape on the release, and seconds later on this code."""
-    runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in names}
-    for _ in range(rounds):
-        for name, (results, earlier_rates) in runs.items():
-            pair = options_of(name, jobs, str(release.python)), options_of(name, jobs)
-            earlier, result = measure_pair(*pair, share=0.6 * (SHAPES[name].aim or 1.5))
-            earlier_rates.append(checked(name, earlier)["drain_per_s"])
-            results.append(checked(name, result))
-    return {
-        name: summary(name, results, rates, "of_release") | {"release_per_s": rates}
-        for name, (results, rates) in runs.items()
-    }
-
-
-def summary(name: str, runs: Sequence[Result], base_rates: Sequence[float], ratio_field: str = "of_plain") -> Result:
+def summary(name: str, runs: Sequence[Result], base_rates: Sequence[float]) -> Result:
     rates = [run["drain_per_s"] for run in runs]
     return {
         "jobs": runs[0]["jobs"],
         "drain_per_s": rates,
-        ratio_field: round(median(map(truediv, rates, base_rates)), 3),
+        "of_plain": round(median(map(truediv, rates, base_rates)), 3),
         "aim": SHAPES[name].aim,
         "cpu_us_per_execution": median(run["cpu_us_per_execution"]["total"] for run in runs),
         "node_mib": max(max(run["memory_mib"]["own_peak_while_draining"].values()) for run in runs),
@@ -120,25 +103,21 @@ def summary(name: str, runs: Sequence[Result], base_rates: Sequence[float], rati
 
 
 def main() -> None:
-    releases = {str(release): release for release in RELEASES}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"some of {', '.join(SHAPES)} (all)")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--pairs", action="store_true", help="run plain jobs seconds before each shape")
-    parser.add_argument("--release", choices=releases, help="compare each shape with this release")
     parser.add_argument("--jobs", type=int, default=300_000)
-    parser.add_argument("--out", type=Path, default=hot_bucket.RESULTS / "shapes.json")
+    parser.add_argument("--out", type=Path, default=OUT / "shapes.json")
     arguments = parser.parse_args()
     if unknown := set(arguments.shapes) - set(SHAPES):
         parser.error(f"there is no shape {min(unknown)}; choose from {', '.join(SHAPES)}")
     names = arguments.shapes or list(SHAPES)
-    if (arguments.pairs or arguments.release) and (observers := [name for name in names if name in OBSERVERS]):
+    if arguments.pairs and (observers := [name for name in names if name in OBSERVERS]):
         parser.error(f"{observers[0]} cannot run in pairs, because its extra load would slow both runs")
-    if arguments.release:
-        shapes = compare_with_release(releases[arguments.release], names, arguments.jobs, arguments.rounds)
-    else:
-        shapes = (run_in_pairs if arguments.pairs else run_interleaved)(names, arguments.jobs, arguments.rounds)
+    shapes = (run_in_pairs if arguments.pairs else run_interleaved)(names, arguments.jobs, arguments.rounds)
     text = json.dumps({"benchmark": "shapes", **describe_run(None), "shapes": shapes}, indent=2)
+    arguments.out.parent.mkdir(parents=True, exist_ok=True)
     arguments.out.write_text(text + "\n")
     print(text)
 

@@ -35,7 +35,7 @@ import numpy as np
 
 from bench.support.drain_curve import draw
 from bench.support.drain_statistics import Numbers, percentiles
-from bench.support.machine import describe_run
+from bench.support.machine import OUT, describe_run
 from bench.support.measure import bytes_on_disk, environments, take_snapshot, used_between
 from bench.support.memory import private_bytes
 from bench.support.pages import pages_of
@@ -45,8 +45,6 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
 from tests.waiting import sleep_while, until
-
-RESULTS = Path(__file__).parent / "results"
 
 BATCH = 5_000
 SAMPLE_EVERY_S = 5.0
@@ -230,7 +228,7 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
     parser.add_argument("--workers", type=int, default=2)
     parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON and PNG (bench/results)")
+    parser.add_argument("--out", type=Path, default=OUT, help="directory for the JSON and PNG (build/bench)")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-steady-", dir=arguments.data) as directory:
         result, samples = run(arguments, Path(directory))

@@ -1,4 +1,4 @@
-"""Compares raftsched with other job queues, on the same machine and with the same workload.
+"""Installs and runs the servers and packages of the systems that raftsched is compared with.
 
-In this package, a "peer" is one of those other systems, and not a Raft peer.
+In the benchmarks, a "peer" is one of those other systems, and not a Raft peer.
 """

@@ -1,7 +1,7 @@
 """Installs the software that the compared systems need into a cache directory outside the repository.
 
-It installs pinned npm, PyPI and Go packages, and unpacks Debian's builds of the database servers. Nothing is installed
-system-wide, so root is not required.
+It installs pinned PyPI and Go packages, and unpacks Debian's build of Redis. Nothing is installed system-wide,
+so root is not required.
 """
 
 import os
@@ -35,7 +35,6 @@ class Programs:
 def cache_directory() -> Path:
     """Returns the cache directory, and creates it if necessary."""
     given = os.environ.get(CACHE_VARIABLE)
-    # PostgreSQL refuses to run as root, and the user that it runs as instead cannot read root's home directory.
     home = Path("/var/cache") if os.geteuid() == 0 else Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"))
     directory = Path(given) if given else home / "raftsched-bench"
     directory.mkdir(parents=True, exist_ok=True)
@@ -78,19 +77,6 @@ def _record_installed(directory: Path, wanted: Sequence[str]) -> None:
     (directory / "installed.txt").write_text("\n".join(wanted) + "\n")
 
 
-def npm_packages(peer: str, wanted: Sequence[str]) -> Path:
-    """Installs npm packages, given as name@version. Returns the directory for NODE_PATH. Raises CannotInstall."""
-    for tool in ("node", "npm"):
-        if shutil.which(tool) is None:
-            raise CannotInstall(f"{tool} is missing: install Node.js 20 or newer")
-    directory = cache_directory() / f"npm-{peer}"
-    if _prepare_install(directory, wanted):
-        (directory / "package.json").write_text('{"private": true}\n')
-        run_tool(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--save-exact", *wanted], directory)
-        _record_installed(directory, wanted)
-    return directory / "node_modules"
-
-
 def python_packages(peer: str, wanted: Sequence[str]) -> Path:
     """Installs PyPI packages into a separate virtual environment. Returns its bin directory. Raises CannotInstall."""
     directory = cache_directory() / f"pip-{peer}"
@@ -129,15 +115,6 @@ def nats() -> Programs:
         run_tool(["env", f"GOBIN={directory}", "go", "install", *wanted], directory)
         _record_installed(directory, wanted)
     return Programs(directory, {})
-
-
-def postgresql() -> Programs:
-    """Returns the system's PostgreSQL 15, or else unpacks Debian's. Raises CannotInstall."""
-    installed = Path("/usr/lib/postgresql/15/bin")
-    if (installed / "postgres").exists() and (installed / "psql").exists():
-        return Programs(installed, {})
-    packages = ("postgresql-15", "postgresql-client-15", "libpq5", "libldap-2.5-0", "libicu72", "libxml2")
-    return unpacked("postgresql", packages, "usr/lib/postgresql/15/bin")
 
 
 def redis() -> Programs:

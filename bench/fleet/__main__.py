@@ -1,8 +1,8 @@
 """Measures a fleet of many small workers whose handlers take time, and of senders of single jobs.
 
     python -m bench.fleet [SCENARIO] [--workers 50 200 500] [--nodes 1 3] [--systems raftsched asynq nats]
-    python -m bench.fleet --systems raftsched release release-workers --release CHECKOUT --rounds 3
-    python -m bench.fleet send --release CHECKOUT --peers --rounds 3
+    python -m bench.fleet send --peers --rounds 3
+    python -m bench.fleet send --release CHECKOUT --rounds 3
 
 Scenarios:
 * backlog: connected workers get a deep backlog.
@@ -12,7 +12,6 @@ Scenarios:
 * midnight: the mixed workload of bench.midnight comes due, and is drained.
 * send: 200 senders make one call at a time, together at most 10,000 a second, and 200 workers run the jobs.
 * send-three-nodes, send-protected, send-keys: the same on three nodes; with TLS and roles; with a key for each job.
-* send-old-sdk: the same with senders of the SDK of --release.
 * send-light: 10 senders send 100 jobs a second to 20 workers.
 * send-alone: one sender sends in a loop, and there are no workers.
 * overload: 2,000 senders offer three times the rate of `send` for a minute, in an open loop.
@@ -64,8 +63,7 @@ from bench.fleet.meter import NoFigure
 from bench.fleet.peers import PEERS, TITLES, Peer
 from bench.fleet.point import POINTS, Point, capacity_point
 from bench.fleet.scenarios import Checkout, Raftsched
-from bench.hot_bucket import RESULTS
-from bench.support.machine import describe_run
+from bench.support.machine import OUT, describe_run
 from raftsched.client import RaftschedError
 
 _USUAL = Point()
@@ -108,18 +106,18 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--systems",
         nargs="+",
-        choices=("raftsched", "release", "release-workers", *TITLES),
-        help="measured in turns (raftsched, and release with --release); release-workers has this checkout's nodes, "
-        "and asynq and celery always have one server",
+        choices=("raftsched", "release", *TITLES),
+        help="measured in turns (raftsched, and release with --release); "
+        "asynq has one server, and NATS the most of --nodes",
     )
     parser.add_argument("--peers", action="store_true", help="add the other systems that can run the scenario")
-    parser.add_argument("--release", type=Path, help="a checkout of another release, which is installed in its .venv")
+    parser.add_argument("--release", type=Path, help="a checkout of another release or commit, installed in its .venv")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--prepare", action="store_true", help="only build the programs and fill the stores")
     parser.add_argument("--stores", type=Path, help="caches the filled stores (stores in $RAFTSCHED_BENCH_CACHE)")
     parser.add_argument("--data", type=Path, help="put each run's data and logs below this directory")
     parser.add_argument("--keep", action="store_true", help="keep each run's data and logs")
-    parser.add_argument("--out", type=Path, default=RESULTS / "fleet.json")
+    parser.add_argument("--out", type=Path, default=OUT / "fleet.json")
     arguments = parser.parse_args()
     scenario, usual, peers = arguments.scenario, POINTS[arguments.scenario], PEERS.get(arguments.scenario, ())
     for name, value in (asdict(usual) | {"nodes": [usual.nodes], "workers": [usual.workers], "backlog": 0}).items():
@@ -136,8 +134,8 @@ def parse() -> argparse.Namespace:
         parser.error("--senders, --rate, --warm-up-s and --measure-s must be above 0")
     if bool(usual.senders) != bool(arguments.senders) or (usual.senders and arguments.language != "go"):
         parser.error("senders run only in the scenarios send* and overload, and with Go workers")
-    if bool(systems & {"release", "release-workers"} or scenario == "send-old-sdk") != bool(arguments.release):
-        parser.error("use --release together with send-old-sdk, or with --systems release or release-workers")
+    if ("release" in systems) != bool(arguments.release):
+        parser.error("--release and the system release need each other")
     if unable := (systems & set(TITLES)) - set(peers):
         parser.error(f"{' and '.join(sorted(unable))} cannot run the scenario {scenario}")
     if systems & set(TITLES) and (arguments.protected or arguments.language != "go"):
@@ -153,21 +151,18 @@ def system_of(name: str, arguments: argparse.Namespace) -> Raftsched | Peer:
     stores = (arguments.stores or cache_directory() / "stores").resolve()
     if name in TITLES:
         return Peer(name, stores)
-    own = Checkout()
-    if name == "raftsched" and arguments.scenario != "send-old-sdk":
-        return Raftsched(own, own, stores)
-    root = arguments.release.resolve()
-    other = Checkout(root, str(root / ".venv" / "bin" / "python"))
     if name == "raftsched":
-        return Raftsched(own, own, stores, senders=other)
-    return Raftsched(other if name == "release" else own, other, stores)
+        return Raftsched(Checkout(), stores)
+    root = arguments.release.resolve()
+    return Raftsched(Checkout(root, str(root / ".venv" / "bin" / "python")), stores)
 
 
 def point_of(name: str, workers: int, nodes: int, arguments: argparse.Namespace) -> Point:
     given = Point(**{field.name: getattr(arguments, field.name) for field in fields(Point)})
     if backlog := POINTS[given.scenario].backlog:
         backlog = given.backlog or (_ASYNQ_BACKLOG if name == "asynq" else backlog)
-    return replace(given, workers=workers, nodes=1 if name in ("asynq", "celery") else nodes, backlog=backlog)
+    nodes = {"asynq": 1, "nats": max(arguments.nodes)}.get(name, nodes)
+    return replace(given, workers=workers, nodes=nodes, backlog=backlog)
 
 
 def measure(system: Raftsched | Peer, point: Point, arguments: argparse.Namespace) -> dict[str, Any]:
@@ -212,13 +207,11 @@ def main() -> int:
     for number in range(arguments.rounds):
         for (name, point), runs in reversed(plan.items()) if number % 2 else plan.items():
             figures = measure(systems[name], point, arguments)
-            if "error" in figures or (name in ("raftsched", "release-workers") and any(map(figures.get, _FAULTS))):
+            if "error" in figures or (name == "raftsched" and any(map(figures.get, _FAULTS))):
                 has_failed = True
             if "error" not in figures:
                 runs.append(header | figures)
                 results.merge(arguments.out, systems[name].title, point, runs)
-    if any(plan.values()):
-        results.plot(arguments.out)
     return int(has_failed)
 
 

@@ -1,6 +1,6 @@
 """Fills a store with ready executions in paused queues, directly through the state machine.
 
-Each release fills its own store, so this file also runs in the environment of an earlier release.
+Each checkout fills its own store, so this file also runs in another checkout's environment.
 """
 
 import gc

@@ -1,4 +1,4 @@
-"""Runs the fleet's backlog and its senders on asynq, NATS JetStream and Celery."""
+"""Runs the fleet's backlog and its senders on asynq and NATS JetStream."""
 
 import shutil
 from collections.abc import Iterator
@@ -7,25 +7,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.compare.packages import go_module, python_packages, run_tool
-from bench.compare.peers import Celery
+from bench.compare.packages import go_module, run_tool
 from bench.compare.servers import Nats, Redis
 from bench.fleet.meter import Meter
-from bench.fleet.point import GO_ENVIRONMENT, PROGRAMS, Point, go_program
+from bench.fleet.point import GO_ENVIRONMENT, Point, go_program
 from bench.fleet.sends import Sends
 from bench.midnight.stores import cached
 from bench.support.fill import flush_and_reload
 from tests.cluster.processes import Process
 from tests.waiting import until
 
-TITLES = {"asynq": "asynq", "nats": "NATS JetStream", "celery": "Celery"}
+TITLES = {"asynq": "asynq", "nats": "NATS JetStream"}
 # The systems that can run each scenario.
 PEERS = {
     "backlog": ("asynq", "nats"),
     "send": ("asynq", "nats"),
     "send-three-nodes": ("nats",),
     "send-light": ("asynq", "nats"),
-    "send-alone": ("asynq", "nats", "celery"),
+    "send-alone": ("asynq", "nats"),
 }
 ASYNQ = "github.com/hibiken/asynq@v0.26.0"
 _CLIENTS = (ASYNQ, "github.com/nats-io/nats.go@v1.56.0")
@@ -62,14 +61,11 @@ class Peer:
         with self._serving(data, point.nodes) as (addresses, pids), ExitStack() as stack:
             meter = Meter(point, directory, lambda: {f"node-{number}": pid for number, pid in enumerate(pids, 1)})
             sends = Sends(point, meter)
-            if self.name == "celery":
-                options = [PROGRAMS / "celery_sender.py", *addresses, sends.path, point.warm_up_s + point.measure_s]
-            else:
-                options = [f"--workers={point.workers}", *point.worker_options(meter.runs_path), *sends.options]
-                options += [self.name, *addresses]
-                if not store:
-                    run_tool([program, "--fill=0", self.name, *addresses])
-            load = Process("load", [program, *map(str, options)], directory / "load.log", GO_ENVIRONMENT)
+            options = [f"--workers={point.workers}", *point.worker_options(meter.runs_path), *sends.options]
+            options += [self.name, *addresses]
+            if not store:
+                run_tool([program, "--fill=0", self.name, *addresses])
+            load = Process("load", [program, *options], directory / "load.log", GO_ENVIRONMENT)
             stack.callback(load.kill)
             load.start()
             (meter.workers if point.workers else meter.senders).append(load)
@@ -80,8 +76,6 @@ class Peer:
             return meter.measure_steady() | meter.totals()
 
     def _program(self) -> str:
-        if self.name == "celery":
-            return str(python_packages(Celery.name, Celery.packages) / "python")
         return go_program("peers", go_module("fleet-peers", _CLIENTS))
 
     @contextmanager

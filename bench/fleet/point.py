@@ -85,7 +85,6 @@ POINTS = {
         replace(_SEND, scenario="send-three-nodes", nodes=3),
         replace(_SEND, scenario="send-protected", protected=True),
         replace(_SEND, scenario="send-keys", keys=True),
-        replace(_SEND, scenario="send-old-sdk"),
         replace(_SEND, scenario="send-light", workers=20, senders=10, rate=100),
         replace(_SEND, scenario="send-alone", workers=0, senders=1, rate=20_000),
         replace(_SEND, scenario="overload", senders=2_000, open_loop=True, send_timeout_s=2.0, measure_s=60.0),

@@ -1,4 +1,4 @@
-"""Runs the fleet's scenarios on raftsched, with the nodes, workers and senders of any release."""
+"""Runs the fleet's scenarios on raftsched, with the nodes, workers and senders of any checkout."""
 
 import re
 import sys
@@ -33,7 +33,7 @@ _LAPSED = re.compile("no node has renewed the session in time|cannot be renewed"
 
 @dataclass(frozen=True)
 class Checkout:
-    """A release's source tree, and an interpreter in which that release is installed."""
+    """A source tree, and an interpreter in which it is installed."""
 
     root: Path = ROOT
     python: str = sys.executable
@@ -48,34 +48,26 @@ class Checkout:
 
 @dataclass(frozen=True, slots=True)
 class Raftsched:
-    """The releases of the nodes and of the workers. The directory `stores` caches filled stores."""
+    """Nodes, workers and senders of one checkout. The directory `stores` caches filled stores."""
 
-    nodes: Checkout
-    workers: Checkout
+    checkout: Checkout
     stores: Path
-    # The release of the senders, if it is not that of the workers.
-    senders: Checkout | None = None
 
     @property
     def title(self) -> str:
-        if self.workers != self.nodes:
-            return f"raftsched with workers of {self.workers.version}"
-        if self.senders:
-            return f"raftsched with senders of {self.senders.version}"
-        return "raftsched" if self.nodes == Checkout() else f"raftsched {self.nodes.version}"
+        return "raftsched" if self.checkout == Checkout() else f"raftsched {self.checkout.version}"
 
     def prepare(self, point: Point) -> Path | None:
         """Builds the load's programs, and returns a store with the jobs, unless senders create them."""
-        python = self.nodes.python
+        python = self.checkout.python
         if point.language == "go":
-            self.workers.go_workers()
+            self.checkout.go_workers()
         if point.senders:
-            (self.senders or self.workers).go_workers()
             return None
         if point.scenario == "midnight":
             return filled_store_of(python, Load(point.backlog, max(point.backlog, point.registered)), self.stores)
         return cached(
-            self.stores / f"{self.nodes.version}_backlog_{point.backlog}",
+            self.stores / f"{self.checkout.version}_backlog_{point.backlog}",
             lambda store: output_of(python, "-m", "bench.fleet.backlog", store, point.backlog),
         )
 
@@ -92,7 +84,7 @@ class Run:
         self._clock = Clock(directory / "clock")
         self._environment = self._clock.environment if point.scenario == "midnight" else {}
         # A variable for the interpreter makes the nodes start as in production, and not as forks (see `can_fork`).
-        machine = Machine(environment={**self._environment, "PYTHONUNBUFFERED": "1"}, python=system.nodes.python)
+        machine = Machine(environment={**self._environment, "PYTHONUNBUFFERED": "1"}, python=system.checkout.python)
         self._cluster = Cluster(
             directory,
             nodes=point.nodes,
@@ -149,12 +141,12 @@ class Run:
         options = [*self._sends.options, f"--keys={point.keys}"]
         self._cluster.start()
         # In a shared process, the senders of an overload would starve the workers.
-        if point.workers and not system.senders and point.scenario != "overload":
+        if point.workers and point.scenario != "overload":
             self._connect_workers(*options)
         else:
             if point.workers:
                 self._connect_workers(f"--sends={self._sends.path}")
-            command = [(system.senders or system.workers).go_workers(), *options]
+            command = [system.checkout.go_workers(), *options]
             self._meter.senders.append(self._start_program("senders", command, GO_ENVIRONMENT))
         return self._sends.measure()
 
@@ -186,12 +178,12 @@ class Run:
         return cluster.workers[name]
 
     def _start_workers(self, *go_options: str, apart_ms: int) -> None:
-        point, release = self._point, self._system.workers
+        point, checkout = self._point, self._system.checkout
         if point.language == "go":
-            commands = [[release.go_workers(), f"--workers={point.workers}", f"--apart={apart_ms}ms", *go_options]]
+            commands = [[checkout.go_workers(), f"--workers={point.workers}", f"--apart={apart_ms}ms", *go_options]]
             environment = GO_ENVIRONMENT
         else:
-            commands = [[release.python, "-m", "bench.fleet.worker"]] * point.workers
+            commands = [[checkout.python, "-m", "bench.fleet.worker"]] * point.workers
             environment = self._environment
         for number, command in enumerate(commands):
             self._meter.workers.append(self._start_program(f"workers-{number}", command, environment))

@@ -2,7 +2,7 @@
 
     python -m bench.midnight [--due 100000] [--registered 400000] [--also keys] [--spread-s 10] [--mixes 20]
     python -m bench.midnight --protected
-    python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY --release
+    python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY --alone
 
 The mixed workload consists of jobs with many different settings that all come due at once, as they do at midnight. A
 trait is a group of such settings; docs/benchmark-methods.md lists the traits.
@@ -11,7 +11,6 @@ Output fields:
 * drain_per_s: executions per second, from the first due time until the last completion is confirmed.
 * of_plain: the median ratio of that rate to the rate of the preceding run of plain jobs.
 * of_open: with --protected, the median ratio to the rate of a cluster without TLS and authentication.
-* of_release: with --release, the median ratio to the rate of the previous release.
 * written_bytes_per_execution: what each node wrote to its log and store during the drain.
 * stored_bytes_per_job, stored_bytes_per_execution: the used pages of one node's store before the drain, and their
   growth during it.
@@ -34,8 +33,8 @@ from typing import Any
 from bench import hot_bucket
 from bench.midnight.drain import SLOWEST_CREATES_PER_S, Setup, one_run
 from bench.midnight.load import Load, add_options, loads_of
-from bench.support.machine import describe_run
-from tests.released.releases import PREVIOUS
+from bench.midnight.stores import filled_store_of
+from bench.support.machine import OUT, describe_run
 
 PLAIN_JOBS = 200_000
 LOADS_PER_PLAIN = 5
@@ -77,6 +76,7 @@ def summary(load: Load, runs: list[dict[str, Any]], against: str | None = "plain
     return {
         "due": load.due,
         "registered": load.registered,
+        "spread_s": load.spread_s,
         "traits": sorted(load.traits),
         "drain_per_s": median(run["drain_per_s"] for run in runs),
         **({f"of_{against}": round(median(ratios), 3)} if against else {}),
@@ -110,14 +110,20 @@ def main() -> None:
         default=Setup().start_s,
         help="with --stores, the time for nodes and workers to start (20)",
     )
+    parser.add_argument("--prepare", action="store_true", help="with --stores, only fill the stores")
     baseline = parser.add_mutually_exclusive_group()
-    baseline.add_argument("--release", action="store_true", help="compare with the previous release")
     baseline.add_argument("--alone", action="store_true", help="compare with nothing")
     baseline.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
-    parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in bench/results")
+    parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in build/bench")
     arguments = parser.parse_args()
     if arguments.stores and (arguments.protected or arguments.start_s >= 60):
         parser.error("--stores needs a --start-s below 60, and shifts the clock, which --protected does not allow")
+    if arguments.prepare:
+        if not arguments.stores:
+            parser.error("--prepare needs --stores")
+        for load in loads_of(arguments):
+            print(filled_store_of(arguments.python, load, arguments.stores))
+        return
     setup = Setup(**{field.name: getattr(arguments, field.name) for field in fields(Setup)})
     name, wanted, rounds = (
         "midnight_protected" if setup.protected else "midnight",
@@ -126,16 +132,14 @@ def main() -> None:
     )
     if arguments.protected:
         loads = [run_in_pairs(load, setup, replace(setup, protected=False), "open", rounds) for load in wanted]
-    elif arguments.release:
-        loads = [
-            run_in_pairs(load, setup, replace(setup, python=PREVIOUS.python), "release", rounds) for load in wanted
-        ]
     elif arguments.alone:
         loads = [summary(load, [measure(load, setup) for _ in range(rounds)], None) for load in wanted]
     else:
         loads = run_interleaved(wanted, setup, arguments)
     text = json.dumps({"benchmark": name, **describe_run(None), "loads": loads}, indent=2)
-    (arguments.out or hot_bucket.RESULTS / f"{name}.json").write_text(text + "\n")
+    out = arguments.out or OUT / f"{name}.json"
+    out.parent.mkdir(parents=True, exist_ok=True)
+    out.write_text(text + "\n")
     print(text)
 
 

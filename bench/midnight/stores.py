@@ -1,6 +1,6 @@
 """Fills a store with the jobs of a load, directly through the state machine, and keeps it for later runs.
 
-Each release fills its own store, so this file also runs in the environment of the previous release.
+Each checkout fills its own store, so this file also runs in another checkout's environment.
 """
 
 import gc
@@ -28,7 +28,6 @@ from raftsched.version import VERSION
 
 # The due time in every store. The store's replicated clock stands at START_MS.
 DUE_MS = START_MS + 60_000
-convert_request = getattr(creation, "converted" if VERSION == "0.3.0" else "convert_request")
 
 
 def _requests(specs: Iterable[JobSpec]) -> Iterator[job_pb2.BatchCreateJobsRequest]:
@@ -46,7 +45,7 @@ def _apply(bench: Bench, command: command_pb2.Command, jobs: int = 1) -> None:
 def create_jobs(bench: Bench, specs: Iterable[JobSpec]) -> None:
     now_ms, level = bench.now_ms, bench.machine.level
     for request in _requests(specs):
-        _apply(bench, convert_request(request, now_ms, no_calendar, level=level), len(request.jobs))
+        _apply(bench, creation.convert_request(request, now_ms, no_calendar, level=level), len(request.jobs))
 
 
 def register(bench: Bench, load: Load) -> None:

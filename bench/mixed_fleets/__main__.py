@@ -14,6 +14,7 @@ Each figure goes to standard error as soon as it is known. The exit code is 1 if
 """
 
 import argparse
+import json
 import sys
 import tempfile
 import time
@@ -24,6 +25,7 @@ from pathlib import Path
 from bench.compare.packages import CannotInstall
 from bench.mixed_fleets.situations import SITUATIONS, Cells
 from bench.mixed_fleets.systems import SYSTEMS
+from bench.support.machine import describe_run
 
 
 def parse(words: Sequence[str]) -> argparse.Namespace:
@@ -32,6 +34,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=[*SYSTEMS], help="(all)")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks the situations, for a trial run (1)")
     parser.add_argument("--data", type=Path, help="put each run's data and logs below this directory")
+    parser.add_argument("--out", type=Path, help="also write the table to this file, as JSON")
     arguments = parser.parse_args(words)
     if not 0 < arguments.scale <= 1:
         parser.error("--scale must be above 0, and at most 1")
@@ -45,7 +48,9 @@ def measure(situation: str, system: str, scale: float, data: Path | None) -> Cel
 
 def table(rows: Mapping[str, Mapping[str, str]], systems: Sequence[str]) -> str:
     lines = [["Situation", *(SYSTEMS[one].title for one in systems)], ["---", *["---:"] * len(systems)]]
-    lines += [[title, *(cells.get(one, "no figure") for one in systems)] for title, cells in rows.items()]
+    lines += [
+        [title, *(cells.get(SYSTEMS[one].title, "no figure") for one in systems)] for title, cells in rows.items()
+    ]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
@@ -62,10 +67,13 @@ def main(words: Sequence[str]) -> int:
                 status = 1
                 continue
             for title, cell in cells.items():
-                rows.setdefault(title, {})[system] = cell
+                rows.setdefault(title, {})[SYSTEMS[system].title] = cell
             took_s = time.monotonic() - began_s
             print(f"{situation}, {system} ({took_s:.0f} s): {'; '.join(cells.values())}", file=sys.stderr)
     print(table(rows, arguments.systems))
+    if arguments.out:
+        result = {"benchmark": "mixed_fleets", **describe_run(arguments.data), "rows": rows}
+        arguments.out.write_text(json.dumps(result, indent=2) + "\n")
     return status
 
 

@@ -51,9 +51,3 @@ def timed(context: Context, _payload: bytes) -> None:
 def of_job(context: Context, _payload: bytes) -> None:
     """Records the start under the job's id. bench.outage uses this."""
     record_start(context.job_id)
-
-
-@app.handler("echo", inline=True)
-def echo(_context: Context, payload: bytes) -> bytes:
-    """Returns as much of the payload as every release accepts in a result. bench.cold uses this."""
-    return payload[:60_000]

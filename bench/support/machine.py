@@ -1,4 +1,4 @@
-"""Builds the header of every result file: the command, the commit, and a description of the machine."""
+"""Builds the header of every result file: the command, version and commit, and a description of the machine."""
 
 import os
 import platform
@@ -13,9 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from bench.support.measure import percentiles_ms
+from raftsched.version import VERSION
 from tests.cluster.processes import ROOT
 
 FLUSHES = 50
+# Where a program writes by default. bench/results has only what the manual publishes.
+OUT = ROOT / "build" / "bench"
 
 
 def flush_ms(directory: Path) -> dict[str, float]:
@@ -55,6 +58,7 @@ def describe_run(directory: Path | None = None) -> dict[str, Any]:
     """Returns the header. The flush time is measured in `directory`, by default the temporary directory."""
     return {
         "command": command(sys.modules["__main__"].__spec__.name, sys.argv[1:]),
+        "version": VERSION,
         "commit": commit(),
         "date": datetime.now(UTC).isoformat(timespec="seconds"),
         "machine": {

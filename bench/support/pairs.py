@@ -19,14 +19,13 @@ from tests.cluster.processes import now_ms
 SLOWEST_PLAIN_DRAIN_PER_S = 50_000
 
 
-def measure_pair(plain: argparse.Namespace, other: argparse.Namespace, share: float = 1.0) -> list[dict[str, Any]]:
+def measure_pair(plain: argparse.Namespace, other: argparse.Namespace) -> list[dict[str, Any]]:
     """Creates the jobs of two clusters, and makes those of `plain` due just before those of `other`. Returns both
     results.
 
-    Each cluster is idle while the other runs its jobs. `share` is a lower bound for the rate of the first run, as a
-    fraction of the rate of plain jobs; it determines the gap between the two due times.
+    Each cluster is idle while the other runs its jobs.
     """
-    gap_s = math.ceil(plain.jobs / (SLOWEST_PLAIN_DRAIN_PER_S * share) + QUIET_BEFORE_DUE_S)
+    gap_s = math.ceil(plain.jobs / SLOWEST_PLAIN_DRAIN_PER_S + QUIET_BEFORE_DUE_S)
     began_s: list[int] = []
     started, drained = threading.Barrier(2, lambda: began_s.append(now_ms() // 1_000)), threading.Barrier(2)
 

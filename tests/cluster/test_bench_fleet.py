@@ -24,7 +24,7 @@ def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Raftsched:
     # The tests of one process share the built program, so it must outlive a test's directory.
     for name, value in {**FAST_BUILD_ENVIRONMENT, CACHE_VARIABLE: str(tmp_path.parent)}.items():
         monkeypatch.setenv(name, value)
-    return Raftsched(BuiltCheckout(), BuiltCheckout(), tmp_path / "stores")
+    return Raftsched(BuiltCheckout(), tmp_path / "stores")
 
 
 def test_every_accepted_send_runs_once(system: Raftsched, tmp_path: Path) -> None:

@@ -1,0 +1,315 @@
+"""Writes the tables of docs/benchmarks.md and the figures of README.md, from the files in bench/results.
+
+    python -m bench.page [OUT]
+
+OUT is a directory that bench/published has filled. Its results first replace those of the same name in bench/results.
+In a page, everything between the lines `<!-- generated: NAME -->` and `<!-- end -->` comes from the function NAME.
+"""
+
+import argparse
+import json
+import re
+import shutil
+import textwrap
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import itemgetter
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+ROOT = Path(__file__).parents[1]
+RESULTS = ROOT / "bench" / "results"
+PAGES = (ROOT / "docs" / "benchmarks.md", ROOT / "README.md")
+_GENERATED = re.compile(r"^(<!-- generated: (\w+) -->\n).*?^(?=<!-- end -->)", re.MULTILINE | re.DOTALL)
+_SYSTEMS = ("raftsched", "asynq", "NATS JetStream")
+_OTHER_RUN = "†"
+
+Json = Mapping[str, Any]
+BLOCKS: dict[str, Callable[[], str]] = {}
+
+
+def block(function: Callable[[], str]) -> Callable[[], str]:
+    BLOCKS[function.__name__] = function
+    return function
+
+
+def read(name: str) -> Any:
+    return json.loads((RESULTS / name).read_text())
+
+
+def number(value: float) -> str:
+    """Rounds to three significant digits, which is more than any run repeats."""
+    return f"{float(f'{value:.3g}'):,.10g}"
+
+
+def middle(runs: Iterable[Json], figure: Callable[[Json], float]) -> str:
+    return number(median(map(figure, runs)))
+
+
+def of_nodes(figures: Json) -> float:
+    """Returns the highest figure of any server, among those of all processes."""
+    return float(max(value for name, value in figures.items() if name.startswith("node")))
+
+
+def nodes(count: int) -> str:
+    return {1: "one node", 3: "three nodes", 5: "five nodes"}[count]
+
+
+def wrapped(text: str) -> str:
+    return textwrap.fill(text, 120, break_long_words=False, break_on_hyphens=False) + "\n"
+
+
+def measured_on(runs: Iterable[Json]) -> str:
+    """Names the releases and machines in the headers of the runs."""
+
+    def one(run: Json) -> str:
+        machine = run.get("machine")
+        return str(run["version"]) + (f" with {machine['cores']} cores ({machine['processor']})" if machine else "")
+
+    return " and on ".join(sorted(set(map(one, runs))))
+
+
+def table(name: str, runs: Iterable[Json], head: Sequence[str], rows: Sequence[Sequence[str]], note: str = "") -> str:
+    """Returns a table, and below it the origin of its figures: the file `name`, with the headers `runs`."""
+    lines = [f"| {' | '.join(row)} |" for row in (head, *rows)]
+    lines.insert(1, "|---" * len(head) + "|")
+    if any(_OTHER_RUN in line for line in lines):
+        note += f" A figure with {_OTHER_RUN} is from another run than raftsched's."
+    return "\n".join(lines) + "\n\n" + wrapped(f"[Measured](../bench/results/{name}) on {measured_on(runs)}.{note}")
+
+
+def runs_of(points: Iterable[Json]) -> list[Json]:
+    return [run for point in points for run in point["runs"]]
+
+
+def apart(peer: Json, own: Json) -> str:
+    """Marks a peer's point that was not measured in turns with raftsched's. The runs of one command share a date."""
+    return "" if peer["runs"][0]["date"] == own["runs"][0]["date"] else f" {_OTHER_RUN}"
+
+
+def sent(scenario: str) -> dict[str, Json]:
+    return {point["system"]: point for point in read("sends.json")["points"] if point["scenario"] == scenario}
+
+
+def drain_s(point: Json) -> str:
+    return f"{median(run['drain_s'] for run in point['runs']):.0f} s"
+
+
+@block
+def headline() -> str:
+    one, three = read("midnight.json")["points"]
+    alone, light = sent("send-alone")["raftsched"], sent("send-light")["raftsched"]
+    return wrapped(
+        f"On {measured_on(runs_of([one, three]))}, shared with {one['workers']} workers whose handlers take "
+        f"{one['handler_ms']:g} ms, one node runs {one['backlog']:,} mixed jobs in {drain_s(one)}, and three nodes in "
+        f"{drain_s(three)}. A lone sender that waits for each response sends {number(alone['per_s'])} jobs a second to "
+        f"one node. A send takes {middle(alone['runs'], lambda run: run['send_ms']['p50'])} ms at the median, and "
+        f"{middle(light['runs'], lambda run: run['send_ms']['p50'])} ms while workers run {light['rate']} jobs a "
+        "second."
+    )
+
+
+@block
+def midnight() -> str:
+    points = read("midnight.json")["points"]
+    rows = [
+        (
+            nodes(point["nodes"]),
+            f"**{drain_s(point)}**",
+            number(point["per_s"]),
+            middle(point["runs"], lambda run: of_nodes(run["cpu_us_per_execution"])) + " µs",
+            middle(point["runs"], lambda run: run["node_mib"]) + " MiB",
+        )
+        for point in points
+    ]
+    head = ("Cluster", "Time to drain", "Executions/s", "Node CPU per execution", "Node memory")
+    return table("midnight.json", runs_of(points), head, rows)
+
+
+@block
+def sends() -> str:
+    rate = itemgetter("per_s")
+    figures: list[tuple[str, str, Callable[[Json], float]]] = [
+        ("send-alone", "one sender in a loop, without workers: jobs/s", rate),
+        ("send-alone", "the same: median send in ms", lambda run: run["send_ms"]["p50"]),
+        ("send-light", "{rate} jobs a second, with workers: median send in ms", lambda run: run["send_ms"]["p50"]),
+        ("send-light", "the same: p99 in ms", lambda run: run["send_ms"]["p99"]),
+        ("send-light", "the same: the server's cores", lambda run: round(of_nodes(run["cores"]), 2)),
+        ("send", "{senders} senders and {workers} workers: jobs/s", rate),
+        ("send-protected", "the same with TLS and roles", rate),
+        ("send-three-nodes", "the same on three nodes, without TLS", rate),
+    ]
+    rows = []
+    for scenario, title, figure in figures:
+        points = sent(scenario)
+        own = points["raftsched"]
+        cells = {system: middle(point["runs"], figure) + apart(point, own) for system, point in points.items()}
+        rows.append((title.format(**own), str(len(own["runs"])), *(cells.get(system, "") for system in _SYSTEMS)))
+    return table("sends.json", runs_of(read("sends.json")["points"]), ("Load", "Rounds", *_SYSTEMS), rows)
+
+
+@block
+def latency() -> str:
+    result = read("latency.json")
+    figures = {
+        "creating a job at the leader": result["create_ms"]["at_leader"],
+        "creating a job at a follower": result["create_ms"]["at_follower"],
+        "from the due time to the handler's start": result["start_after_due_ms"],
+    }
+    rows = [(title, f"{number(one['p50'])} ms", f"{number(one['p99'])} ms") for title, one in figures.items()]
+    return table("latency.json", [result], (f"On {nodes(result['nodes'])}", "p50", "p99"), rows)
+
+
+@block
+def fleet() -> str:
+    points = sorted(
+        read("fleet.json")["points"],
+        key=lambda one: (one["slots"] != 16, _SYSTEMS.index(one["system"]), one["nodes"], one["protected"]),
+    )
+    rows = [
+        (
+            f"{point['workers']:,} × {point['slots']:,}",
+            f"{point['system']}, {nodes(point['nodes'])}{', TLS and roles' if point['protected'] else ''}",
+            str(len(point["runs"])),
+            number(point["per_s"]) + ("" if point["system"] == "raftsched" else apart(point, points[0])),
+            f"{100 * median(run['slots_busy'] for run in point['runs']):.0f} %",
+        )
+        for point in points
+    ]
+    head = ("Workers × slots", "System", "Rounds", "Executions/s", "Busy slots")
+    return table("fleet.json", runs_of(points), head, rows)
+
+
+@block
+def mixed_fleets() -> str:
+    result, systems = read("mixed_fleets.json"), ("raftsched", "Celery", "asynq")
+    rows = [(title, *(cells[system] for system in systems)) for title, cells in result["rows"].items()]
+    return table("mixed_fleets.json", [result], ("Situation", *systems), rows)
+
+
+@block
+def celery() -> str:
+    result, brokers, rows = read("celery.json"), ("raftsched", "redis"), []
+    for case, title in {
+        "work": "{processes} processes, tasks of {task_ms:g} ms: tasks/s",
+        "drain": "{processes} processes, empty tasks: tasks/s",
+        "one-sender": "one sender: sends/s",
+    }.items():
+        one, load = result[case], result[case]["load"]
+        ratios = [run["raftsched"]["per_s"] / run["redis"]["per_s"] for run in one["rounds"]]
+        rows.append(
+            (
+                title.format(processes=load["workers"] * load["concurrency"], **load),
+                *(number(one[broker]["per_s"]) for broker in brokers),
+                f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})",
+            )
+        )
+    rows.append(("the same: median send in ms", *(number(one[broker]["latency_ms"]["p50"]) for broker in brokers), ""))
+    head = (f"Celery {result['packages']['celery']}", "raftsched", "Redis", f"Ratio in {len(ratios)} rounds")
+    return table("celery.json", [result], head, rows)
+
+
+@block
+def failover() -> str:
+    result = read("failover.json")
+    figures = {
+        "until another node leads": result["new_leader_after_kill_ms"],
+        "until a newly due execution starts": result["first_dispatch_after_kill_ms"],
+    }
+    rows = [(title, f"{number(one['p50'])} ms", f"{number(one['max'])} ms") for title, one in figures.items()]
+    note = f" Of {result['targets']:,} executions, {result['lost']} were lost and {result['duplicates']} ran twice."
+    return table("failover.json", [result], (f"{result['kills']} kills", "Median", "Worst"), rows, note)
+
+
+@block
+def normal_minute() -> str:
+    result = read("normal_minute.json")
+    (load,) = result["loads"]
+    figures: dict[str, Callable[[Json], float]] = {
+        "from the last due time to the last completion, in s": lambda run: run["last_late_s"],
+        "node CPU per execution, in µs": lambda run: of_nodes(run["cpu_us_per_execution"]),
+        "node memory, in MiB": lambda run: run["node_mib"],
+        "bytes stored per job": lambda run: run["stored_bytes_per_job"],
+        "bytes stored per execution": lambda run: run["stored_bytes_per_execution"],
+        "bytes written per execution": lambda run: of_nodes(run["written_bytes_per_execution"]),
+    }
+    head = (f"{load['due'] // load['spread_s']:,} of {load['registered']:,} jobs due each second", "One node")
+    rows = [(title, middle(load["runs"], figure)) for title, figure in figures.items()]
+    return table("normal_minute.json", [result], head, rows)
+
+
+@block
+def registry() -> str:
+    result = read("registry.json")
+    rows = [
+        (
+            f"{size['jobs']:,}",
+            number(size["bytes_per_job"]),
+            f"{number(size['memory_mib']['own_mib'])} MiB",
+            f"{size['cpu_us_per_execution']['find_and_fire']:.1f} µs",
+            f"{size['restart_s']:.1f} s",
+        )
+        for size in result["sizes"]
+    ]
+    return table(
+        "registry.json", [result], ("Jobs", "Bytes per job", "Node memory", "CPU to fire one", "Restart"), rows
+    )
+
+
+@block
+def year() -> str:
+    result = read("year.json")
+    months, drift = result["months"], result["drift_percent"]
+    rows = [
+        (title, *(f"{number(months[at][field] / 2**20)} MiB" for at in (1, -1)), f"{drift[field]:+.1f} %")
+        for title, field in {"store": "store_bytes", "memory": "memory_bytes"}.items()
+    ]
+    rows.append(("CPU time per execution", "", "", f"{drift['relative_cpu']:+.1f} %"))
+    return table("year.json", [result], ("Cost", "Month 2", f"Month {len(months)}", "Largest drift"), rows)
+
+
+@block
+def size_budget() -> str:
+    result = read("year_sends.json")
+    days = result["days"]
+    fullest = max(day["store_bytes"] for day in days) / result["budget_bytes"]
+    rows = [(str(len(days)), f"{100 * fullest:.1f} % of the budget", f"{days[-1]['history_hours']:.0f} hours")]
+    return table("year_sends.json", [result], ("Days", "Largest store", "History on the last day"), rows)
+
+
+@block
+def long_commands() -> str:
+    header, *cases = map(json.loads, (RESULTS / "longest_applies.jsonl").read_text().splitlines())
+    titles = {
+        "create_with_a_schedule_each": "create, with a schedule each",
+        "create_with_everything_each": "create, with a schedule, a queue, a concurrency key and 32 labels each",
+        "replace_workflow": "replace a workflow with one root",
+        "replace_workflow_of_roots": "replace a workflow that has only roots",
+        "prune_triggered_workflow_of_roots": "prune that workflow, while a run waits for workers",
+    }
+    rows = [(titles[one["case"]], f"{number(one['ms'])} ms", f"{number(one['slice_ms'])} ms") for one in cases]
+    head = (f"Command for {cases[0]['items']:,} jobs", "Whole", "Longest slice")
+    return table("longest_applies.jsonl", [header], head, rows)
+
+
+def rewritten(page: Path) -> str:
+    return _GENERATED.sub(lambda found: f"{found[1]}\n{BLOCKS[found[2]]()}\n", page.read_text(encoding="utf-8"))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("out", nargs="?", type=Path, metavar="OUT", help="a directory with new results")
+    if out := parser.parse_args().out:
+        if not out.is_dir():
+            parser.error(f"{out} is not a directory")
+        for path in sorted(RESULTS.iterdir()):
+            if (out / path.name).exists():
+                shutil.copy(out / path.name, path)
+            else:
+                print(f"{out} has no {path.name}, so the earlier result stays")
+    for page in PAGES:
+        page.write_text(rewritten(page), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()
