@@ -144,7 +144,7 @@ def _write_enums(
                     bullets += _wrapped(f"* {member}: {text}", indent=6)
             docstring = _wrapped('"""' + comments[name], indent=4) + (bullets and f"\n{bullets}")
             source += f'\n\nclass {name}({"_AnyCase" if name in any_case else "StrEnum"}):\n{docstring}    """\n\n'
-            source += f'    __module__ = "raftsched.client.{module}"\n\n{members}'
+            source += f'    __module__ = "raftsched.client.types.{module}"\n\n{members}'
         _write(target_dir / f"raftsched/client/enums/{module}.py", source)
 
 

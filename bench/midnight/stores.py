@@ -21,10 +21,10 @@ from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import JobSpec
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import node_message
+from raftsched.common.version import VERSION
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.v1 import job_pb2, limit_pb2
-from raftsched.version import VERSION
 
 # The due time in every store. The store's replicated clock stands at START_MS.
 DUE_MS = START_MS + 60_000

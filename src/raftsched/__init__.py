@@ -6,8 +6,13 @@ PYTEST_DONT_REWRITE: without this marker, pytest warns if a program has imported
 plugin.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
+
+from raftsched.common.moved import MOVED, MovedModules
+
+sys.meta_path.insert(0, MovedModules())
 
 if TYPE_CHECKING:
     from raftsched.client import *  # noqa: F403
@@ -17,7 +22,9 @@ else:
 
     def __getattr__(name: str) -> object:
         if name == "__version__":
-            return import_module("raftsched.version").VERSION
+            return import_module("raftsched.common.version").VERSION
+        if f"{__name__}.{name}" in MOVED:
+            return import_module(f"{__name__}.{name}")
         # `from raftsched import model` calls this function before it imports the submodule, and must not load the SDK.
         # The SDK's classes are capitalized and submodules are not, so only a capitalized name loads it.
         if name[:1].isupper() and name in (sdk := import_module("raftsched.client")).__all__:

@@ -2,7 +2,7 @@
 
 import gc
 
-from raftsched.process_one import exit_at_sigterm
+from raftsched.common.process_one import exit_at_sigterm
 
 
 def run() -> None:

@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from examples import mail_intake, staged_import
-from raftsched.client import Context, family
+from raftsched.client import Context
+from raftsched.client.attempt import family
 
 remote_objects = staged_import.remote_objects
 

@@ -6,8 +6,8 @@ import pytest
 
 from raftsched.cli.node.command import node
 from raftsched.cli.node.variables import unknown_variables
+from raftsched.common.version import VERSION
 from raftsched.model.retention import INITIAL_BUDGET_PERCENT
-from raftsched.version import VERSION
 from tests.containers.tools import CHART, DOCKERFILE, compose_services, instructions, output_of, rendered, tools
 
 FULL = {"tls": {"secretName": "certificate"}, "workers": {"args": ["mail:app"]}}

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 PROGRAM = """
 import json, sys
 from raftsched.client import Worker
-from raftsched.client.stored_jobs import create_each
+from raftsched.client.internal.stored_jobs import create_each
 
 address, run_timeout, row = sys.argv[1:]
 app = Worker([address])

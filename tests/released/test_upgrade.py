@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Broadcast, NodeTooOld, SyncClient
+from raftsched.common.version import VERSION
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
 from raftsched.raft.entries import content_of
@@ -18,7 +19,6 @@ from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.formats import format_of_level
 from raftsched.store.meta import meta_keys
-from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import Process, now_ms
 from tests.released.load import Load

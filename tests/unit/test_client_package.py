@@ -11,11 +11,11 @@ import pytest
 from click.testing import CliRunner
 from packaging.requirements import Requirement
 
-from raftsched import installation, system
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.main import main
 from raftsched.cli.printing.exit_codes import failure_of
 from raftsched.client.errors import PermissionDenied
+from raftsched.common import installation, system
 from tests.released.releases import ROOT
 
 PACKAGE = ROOT / "src" / "raftsched"
@@ -41,7 +41,7 @@ EXTRAS = {
     "celery": ("raftsched.celery.",),
     "django": ("raftsched.django",),
     "http": ("raftsched.cli.worker.http_",),
-    "otel": ("raftsched.client.span",),
+    "otel": ("raftsched.client.tracing.",),
     "sqlalchemy": ("raftsched.outbox.sqlalchemy",),
 }
 # These modules are loaded only by, or for, the package that they import.

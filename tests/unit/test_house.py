@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from raftsched.common.moved import MOVED
 from tests.unit.pages import is_ours
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,18 +40,7 @@ LAYERS = (
     "model",
 )
 # Every layer may import these.
-SHARED = {
-    "v1",
-    "access_tokens",
-    "descriptors",
-    "installation",
-    "masking",
-    "pki",
-    "process_one",
-    "saved_text",
-    "secret_forms",
-    "system",
-}
+SHARED = {"common", "pki", "v1"}
 PURE_LAYERS = ("state", "inputs", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
@@ -141,8 +131,8 @@ def objection(layer: str, name: str) -> str | None:
         return f"{layer}/ is pure"
     if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {*SHARED, layer}:
         return None
-    if layer == "client":
-        return "client/ knows only itself and the stubs"
+    if layer in {"client", "common"}:
+        return f"{layer}/ knows only itself and what every layer may import"
     if parts[1] == "client":
         return None if layer in LAYERS[: LAYERS.index("api")] else "only the layers above api/ use the client"
     if parts[1] in LAYERS and LAYERS.index(parts[1]) < LAYERS.index(layer):
@@ -308,7 +298,21 @@ def test_state_uses_named_row_fields_and_distinguishes_keys_from_rows() -> None:
 
 def test_every_directory_of_the_package_is_a_known_layer() -> None:
     directories = {path.name for path in PACKAGE.iterdir() if path.is_dir() and path.name != "__pycache__"}
-    assert directories <= {*LAYERS, "client", "dashboard", "pki", "v1", "internal"}
+    assert directories <= {*LAYERS, "client", "common", "dashboard", "pki", "v1", "internal"}
+
+
+def test_only_entry_points_lie_at_the_top_of_the_package_and_of_the_sdk() -> None:
+    assert {path.stem for path in PACKAGE.glob("*.py")} == {"__init__", "__main__", "pytest_plugin"}
+    assert len(list((PACKAGE / "client").glob("*.py"))) <= 10, "values belong in types/, machinery in a package"
+
+
+def test_the_package_imports_no_module_by_a_released_path() -> None:
+    assert not [
+        f"{relative(path)}:{line} imports {name}"
+        for path in own_python_files("src")
+        for name, line in imports_of(path)
+        if name in MOVED or name.rpartition(".")[0] in MOVED
+    ]
 
 
 def test_no_test_module_is_imported() -> None:
@@ -356,7 +360,7 @@ def test_an_allowed_import_is_not_objected_to(layer: str, name: str) -> None:
 
 def test_the_package_does_not_use_what_the_lowest_protobuf_lacks() -> None:
     users = [relative(path) for path in own_python_files("src") if re.search(r"\.is_repeated\b", path.read_text())]
-    assert not users, "use raftsched.descriptors.is_list"
+    assert not users, "use raftsched.common.descriptors.is_list"
 
 
 @pytest.fixture

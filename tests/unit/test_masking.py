@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftsched import masking
 from raftsched.api.calls.errors import status_of
 from raftsched.cli.main import main
 from raftsched.cli.node.settings import VARIABLES
 from raftsched.cli.worker.shell_process import OUTPUT_TAIL_BYTES, CommandResult
 from raftsched.client import InvalidField, RetryPolicy, TlsFiles, Worker
+from raftsched.client.attempt.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, report_of
-from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.worker.logs import console_handler
-from raftsched.logs import event_formatter
+from raftsched.common import masking
+from raftsched.common.logs import event_formatter
 from raftsched.model import errors
 from raftsched.testing import LocalCluster
 

@@ -23,7 +23,7 @@ VARYING = "ctypes|errno|fcntl|grp|mmap|multiprocessing|os|pwd|resource|select|se
 
 def test_only_one_module_asks_for_the_system() -> None:
     asking = {path for path, text in SOURCES.items() if ASKS_FOR_SYSTEM.search(text)}
-    assert asking == {PACKAGE / "system.py"}
+    assert asking == {PACKAGE / "common" / "system.py"}
 
 
 def files_that_run_on(platform: str) -> list[Path]:

@@ -9,7 +9,7 @@ import logging
 import threading
 import time
 
-from raftsched import system
+from raftsched.common import system
 
 logger = logging.getLogger(__name__)
 

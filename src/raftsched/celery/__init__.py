@@ -44,8 +44,8 @@ forks at any time, which gRPC does not survive, and its solo and gevent pools wo
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from raftsched import system
-from raftsched.installation import needing_extra
+from raftsched.common import system
+from raftsched.common.installation import needing_extra
 
 if TYPE_CHECKING:
     from raftsched.celery.results.backend import Backend

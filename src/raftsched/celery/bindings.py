@@ -108,13 +108,13 @@ class Bindings:
                 self._unshared.pop(binding.member, None)
 
     def _join(self, binding: QueueBinding) -> None:
-        from raftsched.client.key_values import KeyWrite
+        from raftsched.client.types.key_values import KeyWrite
 
         value = json.dumps(binding).encode()
         self._broker.write_keys([KeyWrite.join(name, binding.member, value, keep=inf) for name in binding.sets])
 
     def _remove(self, bindings: Iterable[QueueBinding]) -> None:
-        from raftsched.client.key_values import KeyWrite
+        from raftsched.client.types.key_values import KeyWrite
 
         for binding in bindings:
             self._unshared.pop(binding.member, None)

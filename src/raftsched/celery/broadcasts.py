@@ -14,7 +14,7 @@ from typing import NamedTuple
 from raftsched.celery import messages
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.messages import Message
-from raftsched.client.broadcasts import ReceivedBroadcasts
+from raftsched.client.types.broadcasts import ReceivedBroadcasts
 
 logger = logging.getLogger(__name__)
 

@@ -17,7 +17,6 @@ from celery.utils.time import rate
 from raftsched.celery import jobs, sender_internals
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options
-from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.client.calls.broadcast_calls import BroadcastCalls
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import (
@@ -35,6 +34,7 @@ from raftsched.client.tasks.connection import Calls, Connected, Part
 from raftsched.client.transport.failover import Limit, limited
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
+from raftsched.client.types.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.model import levels, limits
 from raftsched.v1.access_pb2 import WhoAmIRequest, WhoAmIResponse
 from raftsched.v1.job_pb2 import CreateJobRequest
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from raftsched.celery.helper import Helper
     from raftsched.client import Client, Job, Occurrence
     from raftsched.client.calls.key_value_calls import Writer
-    from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
+    from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
 
 logger = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ class Broker:
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
-        from raftsched.client.access import AccessMode
+        from raftsched.client.types.access import AccessMode
 
         identity, name = self._call(lambda client: client.who_am_i()), self.options.queue(queue)
         if identity.mode is AccessMode.ENFORCE and identity.grant and not {"*", name} & {*identity.grant.queues}:
@@ -227,7 +227,7 @@ class Broker:
 
     def purge(self, queue: str) -> int:
         """Cancels the queue's Celery jobs that no worker has leased, and returns their number."""
-        from raftsched.client.bulk_actions import BulkKind
+        from raftsched.client.types.bulk_actions import BulkKind
 
         where: dict[str, Any] = {"queue": self.options.queue(queue), "labels": jobs.LABELS}
         try:

@@ -12,7 +12,7 @@ from raftsched.celery.body_registry import LABEL, REGISTRY, sending_key
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.messages import Message
 from raftsched.client.errors import InvalidField, RaftschedError
-from raftsched.client.key_values import KeyWrite
+from raftsched.client.types.key_values import KeyWrite
 from raftsched.model import limits
 
 logger = logging.getLogger(__name__)

@@ -8,7 +8,7 @@ import hashlib
 import re
 from typing import TYPE_CHECKING
 
-from raftsched.client.key_values import KeyWrite
+from raftsched.client.types.key_values import KeyWrite
 
 if TYPE_CHECKING:
     from raftsched.celery.broker import Broker

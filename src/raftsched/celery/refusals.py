@@ -7,8 +7,8 @@ from celery import Celery
 from kombu import Queue
 from kombu.common import Broadcast
 
-from raftsched import system
 from raftsched.client.errors import InvalidField, NodeTooOld
+from raftsched.common import system
 from raftsched.model import levels, limits
 
 # internals.py is tested with these releases. The extra `celery` names the same range.

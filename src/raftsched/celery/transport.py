@@ -273,7 +273,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     def driver_version(self) -> str:
         # Finding it would slow every first send.
-        from raftsched.version import VERSION
+        from raftsched.common.version import VERSION
 
         return VERSION
 

@@ -11,7 +11,7 @@ import click
 
 from raftsched.cli.printing.escapes import escape_missing_characters
 from raftsched.cli.printing.exit_codes import exit_on_failure
-from raftsched.installation import NotInstalled, require_server
+from raftsched.common.installation import NotInstalled, require_server
 from raftsched.model.job_settings import Topic
 
 # The help headings of options that are not a TopicOption. Such an option goes under the first heading that lists a

@@ -12,8 +12,8 @@
 
     app.run()
 
-The modules at the top of this package define the public classes, and keep their import paths from release to release.
-The methods of Client are in `calls/`, protobuf conversions in `messages/`, and connections in `transport/`.
+Import every public name from this package. Values are defined in `types/`, the methods of Client in `calls/`, protobuf
+conversions in `messages/`, and connections in `transport/`. The module paths of earlier releases keep working.
 """
 
 from importlib import import_module
@@ -23,25 +23,11 @@ from typing import TYPE_CHECKING
 # The exported names, by module. Each is imported on first use, so that a program loads only what it needs. A new name
 # also goes into the imports for type checkers, and into `__all__`.
 _EXPORTS = {
-    "access": "AccessMode Grant GrantKind Identity NewToken Refusal Role",
-    "alerts": (
-        "Alert AlertChannel AlertDelivery AlertEnd AlertKind AlertRule ChannelHealth ChannelState DeliveryAttempt "
-        "DeliveryState new_webhook_secret"
-    ),
     "async_client": "Client",
-    "audit": "AuditChange AuditRecord Caller CallerProof",
-    "backfills": "Backfill BackfillPreview BackfillState",
-    "broadcasts": "Broadcast ReceivedBroadcasts",
-    "bulk_actions": "BulkAction BulkKind BulkMatch BulkPreview BulkRefusal BulkState",
-    "children": "Children FailedChildren",
-    "cluster_values": (
-        "Alarm AlarmKind ClusterStatus Kept NodeHealth NodePorts NodeRole NodeStatus Port PortCallers Protection "
-        "ProtectionGap ProtectionGapKind ProtectionState QueueStatus WorkerStatus"
-    ),
+    "attempt.children": "Children FailedChildren",
+    "attempt.dedup": "Dedup KeyBusy",
+    "attempt.draining": "Draining",
     "context": "Context ExecutionStopped StopReason current_context",
-    "dedup": "Dedup KeyBusy",
-    "draining": "Draining",
-    "ensured": "Ensured EnsureOutcome FieldDifference LimitSpec ResourceKind WorkflowSpec",
     "errors": (
         "BackfillNotFound BulkActionNotFound CalendarInUse CalendarNotFound CannotCallHere ChannelInUse "
         "ChannelNotFound ChildFailed ClientClosed DeadlineExceeded DependencyCycle DisksNearlyFull EtagMismatch "
@@ -52,87 +38,66 @@ _EXPORTS = {
         "OverlapRefused Overloaded OwnedByOther PermissionDenied QueueNotFound RaftschedError ResultRemoved "
         "SignalConflict Unauthenticated Unavailable UnknownName UnknownNode WaitTimeout WorkflowNotFound"
     ),
-    "events": "Event EventBatch EventType",
-    "explanations": "ExplainReason Explanation",
-    "forecasts": (
-        "AffectedSchedule ClockChange ComparedTick Load LoadMinute ScheduleComparison ScheduleMark ScheduleMarkKind "
-        "SchedulePreview"
-    ),
-    "handler_stats": "HandlerFigures HandlerOrder HandlerPeriods HandlerReport HandlerStats HandlerSteps Slowdown",
-    "health": "ClusterHealth DiskForecast HealthProblem HealthProblemKind Storage Verdict",
     "input_warnings": "InputWarning",
-    "journals": "JournalEntry JournalEntryType JournalOutcome",
-    "key_values": "KeyValue KeyWrite SetStatus",
     "messages.failure_reports": "PlainFailure",
     "messages.filters": "DeadLetterFilter ExecutionFilter JobFilter",
     "outcomes": "PermanentError RetryAfter Snooze StepFailed Suspended",
-    "outputs": "OutputPart",
-    "policies": "IfRunning IfWaiting",
-    "progress": "Progress",
-    "queues": "Queue QueueHistoryStep QueueOutlook QueueRates",
-    "runs": "Run RunOutcome",
-    "schedules": "Calendar CalendarRule CalendarUse FoldPolicy GapPolicy",
-    "searches": "FailedStep FailedWorker FailureGroup Failures JobOrder",
     "sync": "SyncClient",
     "tasks.named_schedules": "NamedSchedule",
     "tasks.sending": "DirectSender NotSentYet Outgoing Sender",
     "tasks.task": "Sent Task TaskCall",
     "tracing": "enable_tracing",
     "transport.tls": "NO_TLS TlsFiles",
-    "values": (
+    "types.access": "AccessMode Grant GrantKind Identity NewToken Refusal Role",
+    "types.alerts": (
+        "Alert AlertChannel AlertDelivery AlertEnd AlertKind AlertRule ChannelHealth ChannelState DeliveryAttempt "
+        "DeliveryState new_webhook_secret"
+    ),
+    "types.audit": "AuditChange AuditRecord Caller CallerProof",
+    "types.backfills": "Backfill BackfillPreview BackfillState",
+    "types.broadcasts": "Broadcast ReceivedBroadcasts",
+    "types.bulk_actions": "BulkAction BulkKind BulkMatch BulkPreview BulkRefusal BulkState",
+    "types.cluster_values": (
+        "Alarm AlarmKind ClusterStatus Kept NodeHealth NodePorts NodeRole NodeStatus Port PortCallers Protection "
+        "ProtectionGap ProtectionGapKind ProtectionState QueueStatus WorkerStatus"
+    ),
+    "types.ensured": "Ensured EnsureOutcome FieldDifference LimitSpec ResourceKind WorkflowSpec",
+    "types.events": "Event EventBatch EventType",
+    "types.explanations": "ExplainReason Explanation",
+    "types.forecasts": (
+        "AffectedSchedule ClockChange ComparedTick Load LoadMinute ScheduleComparison ScheduleMark ScheduleMarkKind "
+        "SchedulePreview"
+    ),
+    "types.handler_stats": (
+        "HandlerFigures HandlerOrder HandlerPeriods HandlerReport HandlerStats HandlerSteps Slowdown"
+    ),
+    "types.health": "ClusterHealth DiskForecast HealthProblem HealthProblemKind Storage Verdict",
+    "types.journals": "JournalEntry JournalEntryType JournalOutcome",
+    "types.key_values": "KeyValue KeyWrite SetStatus",
+    "types.outputs": "OutputPart",
+    "types.policies": "IfRunning IfWaiting",
+    "types.progress": "Progress",
+    "types.queues": "Queue QueueHistoryStep QueueOutlook QueueRates",
+    "types.runs": "Run RunOutcome",
+    "types.schedules": "Calendar CalendarRule CalendarUse FoldPolicy GapPolicy",
+    "types.searches": "FailedStep FailedWorker FailureGroup Failures JobOrder",
+    "types.values": (
         "Attempt AttemptOutcome Backoff CatchUpPolicy Child ChildCounts DeadLetter DependencyRule Execution "
         "ExecutionCause ExecutionState JitterMode Job JobSpec JobState JournalSummary KeyClaim Limit LimitScope Node "
         "NodeState Occurrence OverlapPolicy Parent Retention RetryPolicy SkippedOccurrence SkipReason Triggered "
         "Upstream UpstreamState Waiting Workflow"
     ),
+    "types.workflow_values": "NodeRun RunState WorkflowInfo WorkflowRun WorkflowState",
     "worker.app": "Worker WorkerStats",
-    "workflow_values": "NodeRun RunState WorkflowInfo WorkflowRun WorkflowState",
 }
 _MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names.split()}
 
 if TYPE_CHECKING:
-    from raftsched.client.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
-    from raftsched.client.alerts import (
-        Alert,
-        AlertChannel,
-        AlertDelivery,
-        AlertEnd,
-        AlertKind,
-        AlertRule,
-        ChannelHealth,
-        ChannelState,
-        DeliveryAttempt,
-        DeliveryState,
-        new_webhook_secret,
-    )
     from raftsched.client.async_client import Client
-    from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
-    from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
-    from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
-    from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkRefusal, BulkState
-    from raftsched.client.children import Children, FailedChildren
-    from raftsched.client.cluster_values import (
-        Alarm,
-        AlarmKind,
-        ClusterStatus,
-        Kept,
-        NodeHealth,
-        NodePorts,
-        NodeRole,
-        NodeStatus,
-        Port,
-        PortCallers,
-        Protection,
-        ProtectionGap,
-        ProtectionGapKind,
-        ProtectionState,
-        QueueStatus,
-        WorkerStatus,
-    )
+    from raftsched.client.attempt.children import Children, FailedChildren
+    from raftsched.client.attempt.dedup import Dedup, KeyBusy
+    from raftsched.client.attempt.draining import Draining
     from raftsched.client.context import Context, ExecutionStopped, StopReason, current_context
-    from raftsched.client.dedup import Dedup, KeyBusy
-    from raftsched.client.draining import Draining
-    from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
     from raftsched.client.errors import (
         BackfillNotFound,
         BulkActionNotFound,
@@ -192,9 +157,63 @@ if TYPE_CHECKING:
         WaitTimeout,
         WorkflowNotFound,
     )
-    from raftsched.client.events import Event, EventBatch, EventType
-    from raftsched.client.explanations import ExplainReason, Explanation
-    from raftsched.client.forecasts import (
+    from raftsched.client.input_warnings import InputWarning
+    from raftsched.client.messages.failure_reports import PlainFailure
+    from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
+    from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
+    from raftsched.client.sync import SyncClient
+    from raftsched.client.tasks.named_schedules import NamedSchedule
+    from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
+    from raftsched.client.tasks.task import Sent, Task, TaskCall
+    from raftsched.client.tracing import enable_tracing
+    from raftsched.client.transport.tls import NO_TLS, TlsFiles
+    from raftsched.client.types.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
+    from raftsched.client.types.alerts import (
+        Alert,
+        AlertChannel,
+        AlertDelivery,
+        AlertEnd,
+        AlertKind,
+        AlertRule,
+        ChannelHealth,
+        ChannelState,
+        DeliveryAttempt,
+        DeliveryState,
+        new_webhook_secret,
+    )
+    from raftsched.client.types.audit import AuditChange, AuditRecord, Caller, CallerProof
+    from raftsched.client.types.backfills import Backfill, BackfillPreview, BackfillState
+    from raftsched.client.types.broadcasts import Broadcast, ReceivedBroadcasts
+    from raftsched.client.types.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkRefusal, BulkState
+    from raftsched.client.types.cluster_values import (
+        Alarm,
+        AlarmKind,
+        ClusterStatus,
+        Kept,
+        NodeHealth,
+        NodePorts,
+        NodeRole,
+        NodeStatus,
+        Port,
+        PortCallers,
+        Protection,
+        ProtectionGap,
+        ProtectionGapKind,
+        ProtectionState,
+        QueueStatus,
+        WorkerStatus,
+    )
+    from raftsched.client.types.ensured import (
+        Ensured,
+        EnsureOutcome,
+        FieldDifference,
+        LimitSpec,
+        ResourceKind,
+        WorkflowSpec,
+    )
+    from raftsched.client.types.events import Event, EventBatch, EventType
+    from raftsched.client.types.explanations import ExplainReason, Explanation
+    from raftsched.client.types.forecasts import (
         AffectedSchedule,
         ClockChange,
         ComparedTick,
@@ -205,7 +224,7 @@ if TYPE_CHECKING:
         ScheduleMarkKind,
         SchedulePreview,
     )
-    from raftsched.client.handler_stats import (
+    from raftsched.client.types.handler_stats import (
         HandlerFigures,
         HandlerOrder,
         HandlerPeriods,
@@ -214,27 +233,24 @@ if TYPE_CHECKING:
         HandlerSteps,
         Slowdown,
     )
-    from raftsched.client.health import ClusterHealth, DiskForecast, HealthProblem, HealthProblemKind, Storage, Verdict
-    from raftsched.client.input_warnings import InputWarning
-    from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
-    from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
-    from raftsched.client.messages.failure_reports import PlainFailure
-    from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
-    from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
-    from raftsched.client.outputs import OutputPart
-    from raftsched.client.policies import IfRunning, IfWaiting
-    from raftsched.client.progress import Progress
-    from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
-    from raftsched.client.runs import Run, RunOutcome
-    from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
-    from raftsched.client.searches import FailedStep, FailedWorker, FailureGroup, Failures, JobOrder
-    from raftsched.client.sync import SyncClient
-    from raftsched.client.tasks.named_schedules import NamedSchedule
-    from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
-    from raftsched.client.tasks.task import Sent, Task, TaskCall
-    from raftsched.client.tracing import enable_tracing
-    from raftsched.client.transport.tls import NO_TLS, TlsFiles
-    from raftsched.client.values import (
+    from raftsched.client.types.health import (
+        ClusterHealth,
+        DiskForecast,
+        HealthProblem,
+        HealthProblemKind,
+        Storage,
+        Verdict,
+    )
+    from raftsched.client.types.journals import JournalEntry, JournalEntryType, JournalOutcome
+    from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
+    from raftsched.client.types.outputs import OutputPart
+    from raftsched.client.types.policies import IfRunning, IfWaiting
+    from raftsched.client.types.progress import Progress
+    from raftsched.client.types.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
+    from raftsched.client.types.runs import Run, RunOutcome
+    from raftsched.client.types.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+    from raftsched.client.types.searches import FailedStep, FailedWorker, FailureGroup, Failures, JobOrder
+    from raftsched.client.types.values import (
         Attempt,
         AttemptOutcome,
         Backoff,
@@ -269,8 +285,8 @@ if TYPE_CHECKING:
         Waiting,
         Workflow,
     )
+    from raftsched.client.types.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
     from raftsched.client.worker.app import Worker, WorkerStats
-    from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 else:
 
     def __getattr__(name: str) -> object:

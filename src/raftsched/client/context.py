@@ -11,24 +11,24 @@ from enum import StrEnum
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
+from raftsched.client.attempt.children import Children
+from raftsched.client.attempt.dedup import BlockingCalls, Calls, Dedup
+from raftsched.client.attempt.draining import Draining
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
-from raftsched.client.children import Children
-from raftsched.client.dedup import BlockingCalls, Calls, Dedup
-from raftsched.client.draining import Draining
 from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
 from raftsched.client.flows.run import Run
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.notes import Notes
 from raftsched.client.outcomes import Suspended
-from raftsched.client.progress import Progress, progress_report, progress_value
 from raftsched.client.tracing import trace_headers
-from raftsched.client.values import JobSpec, Upstream, UpstreamState
+from raftsched.client.types.progress import Progress, progress_report, progress_value
+from raftsched.client.types.values import JobSpec, Upstream, UpstreamState
 from raftsched.v1 import worker_pb2
 
 if TYPE_CHECKING:
-    from raftsched.client.family import Family
+    from raftsched.client.attempt.family import Family
     from raftsched.client.tasks.task import TaskCall
 
 P = ParamSpec("P")
@@ -382,7 +382,7 @@ class Context:
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
         # The import is lazy because it loads the code of tasks, which a plain client does not need.
-        from raftsched.client.family import Family
+        from raftsched.client.attempt.family import Family
 
         return self.family or vars(self).setdefault(
             "family",

@@ -12,7 +12,6 @@ from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
-from raftsched import system
 from raftsched.client.async_client import Client
 from raftsched.client.calls.create_calls import BatchSender
 from raftsched.client.calls.part import Page
@@ -22,7 +21,8 @@ from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.transport.host import check_host
 from raftsched.client.transport.loop_thread import Call, LoopThread
-from raftsched.client.values import Job, JobSpec, Triggered
+from raftsched.client.types.values import Job, JobSpec, Triggered
+from raftsched.common import system
 
 if TYPE_CHECKING:
     import grpc

@@ -17,11 +17,11 @@ from raftsched.client.errors import (
     NodeTooOld,
     UnknownName,
 )
+from raftsched.client.internal.stored_jobs import unregistered_job
 from raftsched.client.messages import removed
 from raftsched.client.messages.convert import job_message
-from raftsched.client.stored_jobs import unregistered_job
 from raftsched.client.tasks.sending import Outgoing
-from raftsched.client.values import Job, RetryPolicy
+from raftsched.client.types.values import Job, RetryPolicy
 from raftsched.django import task_runs
 from raftsched.django.application import app
 from raftsched.django.task_api import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultDoesNotExist, signals

@@ -8,7 +8,7 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from raftsched.client.errors import CannotCallHere
-from raftsched.client.stored_jobs import job_bytes
+from raftsched.client.internal.stored_jobs import job_bytes
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable
 from raftsched.client.tasks.named_schedules import OutgoingSchedule

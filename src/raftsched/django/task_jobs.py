@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from raftsched.client.errors import ResultRemoved
 from raftsched.client.messages.fields import as_duration
-from raftsched.client.values import JobSpec, RetryPolicy
+from raftsched.client.types.values import JobSpec, RetryPolicy
 from raftsched.django.application import app
 from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_backends
 

@@ -9,7 +9,7 @@ from typing import Any
 from raftsched.client import errors
 from raftsched.client.errors import JobFailed
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS
-from raftsched.client.values import Attempt, AttemptOutcome, ExecutionState, Job, JobState
+from raftsched.client.types.values import Attempt, AttemptOutcome, ExecutionState, Job, JobState
 from raftsched.django.application import app
 from raftsched.django.task_api import TaskError, TaskResult, TaskResultStatus
 from raftsched.django.task_jobs import project_time

@@ -16,7 +16,7 @@ from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import ResultNotJson, report_of, underlying
 from raftsched.client.messages.results import MAX_RESULT_BYTES, JsonResult, encode_result
 from raftsched.client.outcomes import PermanentError
-from raftsched.client.values import AttemptOutcome
+from raftsched.client.types.values import AttemptOutcome
 from raftsched.django.application import app
 from raftsched.django.connections import snooze_for_outage
 from raftsched.django.task_api import (

@@ -18,7 +18,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import Message
 
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.model.wire_format import EIGHT_BYTES, VARINT, varint, with_length
 
 _VARINT_TYPES = {

@@ -11,7 +11,7 @@ from typing import Any
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels

@@ -7,7 +7,7 @@ wrong data, become leader, and send that data to other nodes in a snapshot.
 
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.durable import sync_directory
 

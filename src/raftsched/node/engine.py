@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 
+from raftsched.common.version import VERSION
 from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.earlier.rounds import use_level
@@ -52,7 +53,6 @@ from raftsched.state.results import Effects, Rejected, Result, SessionOpened
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
-from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
 

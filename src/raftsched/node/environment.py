@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from raftsched.common.version import VERSION
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.levels import Release
 from raftsched.node.credentials.files import CredentialStatus
@@ -16,7 +17,6 @@ from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import MIB
 from raftsched.raft.ports import Background, Clock, FindRoom, PeerTransport
 from raftsched.state.results import LeaseEnded
-from raftsched.version import VERSION
 
 
 class Listener(Protocol):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import lmdb
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model.errors import NodeNotReady
 from raftsched.node import corruption_note
 from raftsched.node.repair import LOG, SET_ASIDE_PREFIX, SNAPSHOTS, STATE, checked_files, open_state

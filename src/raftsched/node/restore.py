@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import lmdb
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model.errors import InvalidField, StoreCorrupt
 from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity

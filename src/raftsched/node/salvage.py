@@ -16,6 +16,7 @@ from pathlib import Path
 import lmdb
 from google.protobuf.message import DecodeError
 
+from raftsched.common.version import VERSION
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NodeNotReady, StoreCorrupt
 from raftsched.node import corruption_note, identity, removal_note
@@ -30,7 +31,6 @@ from raftsched.store.files.backup_file import BackupHeader
 from raftsched.store.image import backup_of
 from raftsched.store.scratch import ScratchStore
 from raftsched.v1.cluster_pb2 import BackupContents
-from raftsched.version import VERSION
 
 _NO_DATA = "the node has none of the cluster's data"
 _NOTES = {

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import lmdb
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model import disk_capacity
 from raftsched.node import corruption_note
 from raftsched.node.disk_relief import BALLAST

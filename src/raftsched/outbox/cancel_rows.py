@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.client.calls.create_together import ScopedKey
 from raftsched.client.errors import InvalidField
-from raftsched.client.stored_jobs import stored_key
+from raftsched.client.internal.stored_jobs import stored_key
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
 from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
 from raftsched.outbox.table import Claimed, now_ms

@@ -44,8 +44,8 @@ from raftsched.client.errors import (
     Unauthenticated,
     Unavailable,
 )
+from raftsched.client.internal.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.messages.fields import as_duration
-from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.cancels import deliver_deferred
 from raftsched.outbox import time_limits

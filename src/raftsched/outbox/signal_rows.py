@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.stored_jobs import stored_message
+from raftsched.client.internal.stored_jobs import stored_message
 from raftsched.client.tasks.signals import OutgoingSignal, Signal
 from raftsched.inputs import validate
 from raftsched.model import errors as node_errors

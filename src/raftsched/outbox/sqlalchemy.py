@@ -16,7 +16,7 @@ from sqlalchemy.orm import Session, scoped_session
 from raftsched.client.errors import InvalidField
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.task import TaskCall
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.sqlalchemy_checks import check_transaction

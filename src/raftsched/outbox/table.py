@@ -27,7 +27,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import checked_request_id, require
 from raftsched.client.messages.task_payloads import attach_rules
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.inputs import validate
 from raftsched.inputs.job_keys import checked_policy
 from raftsched.inputs.settings import job_settings, profile_bytes

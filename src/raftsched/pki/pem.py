@@ -10,7 +10,7 @@ import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 
 _BEGIN = re.compile(rb"-----BEGIN ([A-Z0-9 #]+)-----")
 # The tag of an ASN.1 SEQUENCE, followed by a long-form length or by the length of a P-256 key.

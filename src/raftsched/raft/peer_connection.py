@@ -15,7 +15,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 

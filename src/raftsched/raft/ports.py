@@ -11,10 +11,10 @@ from typing import NamedTuple, Protocol, TypeVar
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
+from raftsched.common.version import VERSION
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
 from raftsched.state.results import Effects
-from raftsched.version import VERSION
 
 T = TypeVar("T")
 

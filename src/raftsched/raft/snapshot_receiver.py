@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Background, FindRoom, Shortage

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 import lmdb
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series

@@ -8,7 +8,7 @@ as the read lasts.
 import threading
 import time
 
-from raftsched import system
+from raftsched.common import system
 
 # A reader works for about this much CPU time between two pauses.
 SLICE_S = 0.0005

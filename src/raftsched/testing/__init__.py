@@ -5,7 +5,7 @@
 `attempts.py` calls the handlers. `real_time.py` keeps their timers running under freezegun.
 """
 
-from raftsched.installation import require_server
+from raftsched.common.installation import require_server
 
 require_server("raftsched.testing")
 

@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar, cast
 
 import grpc
 
-from raftsched.client.draining import Draining
+from raftsched.client.attempt.draining import Draining
 from raftsched.client.errors import InvalidField, UnknownName
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -20,7 +20,7 @@ from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.task import Task
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.loop_thread import LoopThread
-from raftsched.client.values import Job
+from raftsched.client.types.values import Job
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.output import copy_logs, copy_prints
 from raftsched.testing.attempts import HandlerCall, Ran

@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 
-from raftsched.client.dedup import HandlerCalls
+from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.worker.app import Worker
 from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
 from raftsched.testing.attempts import HandlerCall, Ran

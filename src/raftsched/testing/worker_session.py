@@ -12,8 +12,8 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
+from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.context import Context
-from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import user_traceback
 from raftsched.client.transport import blocking
 from raftsched.client.worker.ack_buffer import ResultCounts

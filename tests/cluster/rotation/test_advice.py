@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from raftsched.access_tokens import new_token
 from raftsched.client import Role, SyncClient
+from raftsched.common.access_tokens import new_token
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.rotation.load import Load

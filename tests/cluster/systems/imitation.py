@@ -1,7 +1,7 @@
 """As `sitecustomize.py`, makes a Python process on Linux resemble the system that the variable IMITATED_SYSTEM names.
 
 It deletes what that system's standard library lacks, adds the few calls that only that system has, and makes
-raftsched/system.py take its branches for that system. The kernel is still Linux, and other packages still see Linux.
+common/system.py take its branches for that system. The kernel is still Linux, and other packages still see Linux.
 """
 
 import asyncio
@@ -118,7 +118,7 @@ def imitate(platform: str) -> None:
         _imitate_windows()
     sys.platform = platform
     try:
-        system = importlib.import_module("raftsched.system")
+        system = importlib.import_module("raftsched.common.system")
     finally:
         sys.platform = "linux"
     system.sys = types.SimpleNamespace(platform=platform)

@@ -12,7 +12,7 @@ from tests.waiting import DEADLINE_S, until
 STORAGE = """
 import os, resource
 from pathlib import Path
-from raftsched import system
+from raftsched.common import system
 from raftsched.node.open_files import raise_open_files_limit
 from raftsched.store.files import disk_space, durable
 

@@ -17,11 +17,12 @@ from unittest import mock
 
 import grpc.aio
 
-from raftsched import Worker, system
+from raftsched import Worker
 from raftsched.client import errors
 from raftsched.client.worker import link, runners, streams
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, Runner
+from raftsched.common import system
 from raftsched.model.errors import LeaseOver
 from raftsched.v1 import dedup_pb2, worker_pb2
 from tests.sim.actors.handler_calls import HandlerCalls

@@ -10,10 +10,10 @@ from tests.unit.client.conftest import node as node
 from tests.unit.client.programs import program
 
 # A first send must import none of these, nor their submodules. Import such a module in the function that needs it.
-HEAVY = ("grpc", "structlog", "raftsched.version", "raftsched.client.async_client", "raftsched.client.sync")
+HEAVY = ("grpc", "structlog", "raftsched.common.version", "raftsched.client.async_client", "raftsched.client.sync")
 HEAVY_FOR_CELERY = (
     *("celery.beat", "celery.worker.consumer", "raftsched.v1.apply_pb2", "raftsched.v1.cluster_pb2"),
-    *("pydantic", "raftsched.client.values", "raftsched.client.messages.convert", "raftsched.client.worker"),
+    *("pydantic", "raftsched.client.types.values", "raftsched.client.messages.convert", "raftsched.client.worker"),
     *(f"raftsched.celery.{name}" for name in ("internals", "intake", "bootstep", "helper", "beat.service")),
 )
 CELERY = """

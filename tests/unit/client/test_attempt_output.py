@@ -5,9 +5,9 @@ import threading
 
 import pytest
 
-from raftsched import masking
-from raftsched.access_tokens import TOKEN_PREFIX
-from raftsched.client.attempt_output import BATCH_LENGTH, HANDLER_HEAD_BYTES, HANDLER_TAIL_BYTES, AttemptOutput
+from raftsched.client.attempt.attempt_output import BATCH_LENGTH, HANDLER_HEAD_BYTES, HANDLER_TAIL_BYTES, AttemptOutput
+from raftsched.common import masking
+from raftsched.common.access_tokens import TOKEN_PREFIX
 
 KEY = "-----BEGIN PRIVATE KEY-----\n" + ("Zq9" * 20 + "\n") * 3 + "Zq9=\n-----END PRIVATE KEY-----"
 SECRETS = ["Zq9/Zq9&Zq9é!", "Zq9%2fZq9&amp;Zq9\\u00e9!", "Bearer Zq9", f"{TOKEN_PREFIX}{'9' * 40}", KEY]

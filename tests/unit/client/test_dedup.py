@@ -27,8 +27,8 @@ from raftsched.client import (
     SyncClient,
     Worker,
 )
+from raftsched.client.attempt.dedup import Dedup, HandlerCalls
 from raftsched.client.calls.key_calls import KeyCalls
-from raftsched.client.dedup import Dedup, HandlerCalls
 from raftsched.client.threadless import ThreadlessClient
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.real_runs import finished, running

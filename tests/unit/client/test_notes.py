@@ -4,9 +4,11 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Context, InvalidField, Progress, notes, progress
+from raftsched.client import Context, InvalidField, Progress
+from raftsched.client.attempt import notes
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.notes import Notes
+from raftsched.client.types import progress
 from raftsched.model import limits
 from raftsched.v1 import worker_pb2
 

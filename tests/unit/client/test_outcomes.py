@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import Context, RetryAfter, Snooze, Worker
-from raftsched.client.dedup import KeyBusy
+from raftsched.client.attempt.dedup import KeyBusy
 from raftsched.client.messages.failure_reports import class_names, report_of
 from raftsched.client.worker import runners
 from tests.unit.client import handlers_for_processes as handlers

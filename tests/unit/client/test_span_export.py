@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.client import span_export
+from raftsched.client.tracing import span_export
 
 GRPC, CONSOLE = "OTLPSpanExporter", "ConsoleSpanExporter"
 

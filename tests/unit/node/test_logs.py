@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.logs import LogFormat, configure_logging
+from raftsched.common.logs import LogFormat, configure_logging
 
 
 @pytest.fixture(autouse=True)

@@ -15,8 +15,8 @@ def test_nothing_is_loaded(request):
     assert request.config.pluginmanager.has_plugin("raftsched")
     assert {name for name in sys.modules if name.startswith(("raftsched.", "grpc"))} == {"raftsched.pytest_plugin"}
 
-    import raftsched.version
-    assert type(raftsched.version.__loader__).__name__ == "SourceFileLoader"
+    import raftsched.common.version
+    assert type(raftsched.common.version.__loader__).__name__ == "SourceFileLoader"
 """
 
 DJANGO = """

@@ -19,10 +19,9 @@ from raftsched.client import (
     Waiting,
     WaitTimeout,
     Worker,
-    children,
     current_context,
-    family,
 )
+from raftsched.client.attempt import children, family
 from raftsched.model.errors import DisksNearlyFull
 from raftsched.node.core import Core
 from raftsched.testing import LocalCluster

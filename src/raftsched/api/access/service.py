@@ -8,7 +8,6 @@ import copy
 from bisect import bisect_right
 from functools import partial
 
-from raftsched.access_tokens import new_token
 from raftsched.api.access import required_roles
 from raftsched.api.access.grant_checks import check_name, validated_grant
 from raftsched.api.access.guard import Call, Guard, call_of, observe
@@ -17,6 +16,7 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
+from raftsched.common.access_tokens import new_token
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.internal.v1.grants_pb2 import SignIn

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
-from raftsched import masking
-from raftsched.secret_forms import FORMS, is_secret
+from raftsched.common import masking
+from raftsched.common.secret_forms import FORMS, is_secret
 
 # Matches NAME=value, "name": "value" and --name value. The lookahead lets a value contain a further assignment.
 _ASSIGNMENT = re.compile(

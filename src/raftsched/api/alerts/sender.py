@@ -19,19 +19,19 @@ from http import HTTPStatus
 
 import aiohttp
 
-from raftsched import masking
 from raftsched.api.alerts.details import NO_DETAILS, Details
 from raftsched.api.alerts.mail import SmtpSession
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.alerts.texts import Texts
 from raftsched.api.http.mapping.writing import document_of
+from raftsched.common import masking
+from raftsched.common.version import VERSION
 from raftsched.model import alerts, http_responses
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery
-from raftsched.version import VERSION
 
 TIMEOUT_S = 15.0
 _PROSE_FIELDS = ("message", "next_step")

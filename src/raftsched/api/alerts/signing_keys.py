@@ -7,9 +7,9 @@ channel is validated, and again for every delivery. Error messages never quote t
 import base64
 import re
 
+from raftsched.common.saved_text import decode_text
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings
-from raftsched.saved_text import decode_text
 from raftsched.v1.alert_pb2 import AlertChannel
 
 _PREFIX = "whsec_"

@@ -15,7 +15,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.model.durations import format_duration
 from raftsched.v1.apply_pb2 import FieldDifference
 

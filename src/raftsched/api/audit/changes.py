@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.jobs.messages import comparable_message
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import WholeJob

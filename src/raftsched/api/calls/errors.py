@@ -7,10 +7,10 @@ a request field.
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 
-from raftsched import masking
+from raftsched.common import masking
+from raftsched.common.version import VERSION
 from raftsched.model.errors import RaftschedError
 from raftsched.v1 import job_pb2
-from raftsched.version import VERSION
 
 DOMAIN = "raftsched"
 # The status and its details are sent in HTTP/2 trailers, percent- and base64-encoded. gRPC rejects more than 8 KiB of

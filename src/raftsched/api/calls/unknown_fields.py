@@ -10,7 +10,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, workflow_pb2

@@ -10,7 +10,6 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from raftsched import masking
 from raftsched.api.access.required_roles import METRICS, WHO_AM_I
 from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
@@ -28,6 +27,7 @@ from raftsched.api.http.transcoder import Transcoder
 from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer
+from raftsched.common import masking
 from raftsched.model.errors import NodeDraining, NodeNotReady, NoQuorum, NotAMember, RaftschedError
 from raftsched.node.config import NodeConfig
 from raftsched.v1 import cluster_pb2

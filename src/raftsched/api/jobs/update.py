@@ -12,7 +12,7 @@ from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar, resolve_hashed
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy

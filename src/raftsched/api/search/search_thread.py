@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from typing import TypeVar
 
-from raftsched import system
+from raftsched.common import system
 
 T = TypeVar("T")
 

@@ -21,7 +21,7 @@ from raftsched.celery.helper_process.worker import HelperWorker
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import Setup
 from raftsched.client import Client, RaftschedError, TlsFiles
-from raftsched.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
+from raftsched.common.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 
 _TICK_S = 0.25
 # The timeout of one call. Calls that must not be lost are repeated.

@@ -18,7 +18,7 @@ from raftsched.celery.results import fences, store, waiting
 from raftsched.celery.results.chords import Chords
 from raftsched.celery.results.store import BackendUnavailable, Store, keep_of, name_of
 from raftsched.client.errors import RaftschedError
-from raftsched.client.key_values import KeyWrite
+from raftsched.client.types.key_values import KeyWrite
 
 if TYPE_CHECKING:
     from raftsched.celery.results.deferred import DeferredWrites

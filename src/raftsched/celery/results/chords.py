@@ -22,7 +22,7 @@ from kombu.exceptions import OperationalError
 from raftsched.celery import sends
 from raftsched.celery.results.store import Store, keep_of, name_of, part_deletes
 from raftsched.client.errors import DisksNearlyFull, InvalidField
-from raftsched.client.key_values import KeyWrite, SetStatus
+from raftsched.client.types.key_values import KeyWrite, SetStatus
 
 logger = logging.getLogger(__name__)
 

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from raftsched.celery.broker import TASK_PATIENCE_S, Broker, BrokerUnavailable
 from raftsched.celery.results import fences
 from raftsched.client.errors import DisksNearlyFull
-from raftsched.client.key_values import KeyWrite
 from raftsched.client.transport import greenlets
+from raftsched.client.types.key_values import KeyWrite
 from raftsched.model import limits
 
 logger = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from raftsched.celery import large_values, refusals
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.options import SCHEME, read_backend_options, read_options
 from raftsched.client.calls.key_value_calls import Writer
-from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
+from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
 from raftsched.model import limits
 
 _INLINE, _REFERENCE = b"=", b">"

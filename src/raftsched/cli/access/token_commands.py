@@ -11,7 +11,6 @@ from typing import Any
 
 import click
 
-from raftsched.access_tokens import new_token
 from raftsched.cli.access.admin_expiry import cluster_admins, is_cluster_admin, visible_grants, warn_if_all_expire
 from raftsched.cli.access.grant_options import (
     COLUMNS,
@@ -32,6 +31,7 @@ from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import AccessMode, Grant, NewToken, SyncClient
 from raftsched.client.errors import GrantNotFound, InvalidField, NameTaken, NodeTooOld, Unauthenticated, Unavailable
+from raftsched.common.access_tokens import new_token
 from raftsched.model import grants
 from raftsched.v1 import access_pb2
 

@@ -25,7 +25,7 @@ from raftsched.cli.parsing.text_files import (
     with_unix_line_ends,
     without_undecoded,
 )
-from raftsched.saved_text import decode_text
+from raftsched.common.saved_text import decode_text
 
 _MAX_FILE_MIB = 64
 _PASTED_BLANK = re.compile(r"(^|[:=]) *\u00a0|\u00a0=", re.MULTILINE)

@@ -15,7 +15,7 @@ from raftsched.cli.parsing.dates import DATE_ORDERS
 from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends, without_undecoded
 from raftsched.cli.parsing.values import Keyword, click_type
-from raftsched.saved_text import decode_text
+from raftsched.common.saved_text import decode_text
 
 # An exported calendar takes one or two KiB for each event.
 _MAX_FILE_MIB = 16

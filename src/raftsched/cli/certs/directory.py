@@ -19,9 +19,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
-from raftsched import system
 from raftsched.cli.certs import signing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.common import system
 from raftsched.store.files.durable import make_directory, sync_directory
 
 _CA_NAME = "authority"

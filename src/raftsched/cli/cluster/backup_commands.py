@@ -21,7 +21,6 @@ from typing import IO, Any, Literal
 import click
 import grpc
 
-from raftsched import system
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
@@ -34,6 +33,7 @@ from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.printing.responses import print_response
 from raftsched.client import AccessMode, NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError as CallFailed
+from raftsched.common import system
 from raftsched.model.errors import RaftschedError
 from raftsched.node import corruption_note, identity
 from raftsched.node.identity import RESTORING, Identity

@@ -23,9 +23,9 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Fai
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.responses import print_response
 from raftsched.client import OverlapPolicy
+from raftsched.common.saved_text import decode_text
 from raftsched.inputs import validate
 from raftsched.model import errors, limits
-from raftsched.saved_text import decode_text
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1

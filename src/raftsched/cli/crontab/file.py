@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 
 from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
 from raftsched.cli.parsing.text_files import has_undecoded, without_undecoded
+from raftsched.common.saved_text import decode_text
 from raftsched.model.cron_dialects import weekday_warning
-from raftsched.saved_text import decode_text
 
 DIALECTS = ("debian", "cronie", "busybox")
 

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftsched import masking
-from raftsched.secret_forms import FORMS, SHELL_WORD, is_secret, is_secret_name
+from raftsched.common import masking
+from raftsched.common.secret_forms import FORMS, SHELL_WORD, is_secret, is_secret_name
 
 # The shell replaces a value such as $(cat file) or "$NAME", so the crontab does not hold the password.
 _EXPANSION = re.compile(r'"?(?:`|\$[({A-Za-z_])')

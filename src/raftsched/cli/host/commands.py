@@ -12,13 +12,13 @@ from typing import IO
 
 import click
 
-from raftsched import system
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.host import service
 from raftsched.cli.host.host_file import SECRET, HostFile, read_host_file, replacing
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath
 from raftsched.cli.printing.exit_codes import CONFLICT, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
 from raftsched.client import NO_TLS, Grant, Role, SyncClient, TlsFiles, errors
+from raftsched.common import system
 from raftsched.inputs.validate import check_queue
 from raftsched.model.errors import InvalidField
 from raftsched.pki import pem

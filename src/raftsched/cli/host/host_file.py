@@ -11,12 +11,12 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from raftsched import system
 from raftsched.cli.parsing.values import parse_address
 from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.common import system
+from raftsched.common.saved_text import decode_text
 from raftsched.inputs.validate import check_queue
 from raftsched.model.errors import InvalidField
-from raftsched.saved_text import decode_text
 
 PUBLIC, SECRET = 0o644, 0o600
 

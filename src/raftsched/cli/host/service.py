@@ -6,10 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from raftsched import system
 from raftsched.cli.host.host_file import PUBLIC, SECRET, HostFile, replacing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
+from raftsched.common import system
 
 NAME = "raftsched-host"
 # Cron has no limit. This one stays within the usual 1,024 file descriptors, of which each command takes two.

@@ -25,7 +25,7 @@ from raftsched.cli.node.settings import (
 from raftsched.cli.node.variables import option_variables, unknown_variables, usable_variables
 from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, Keyword, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
-from raftsched.logs import LOG_FORMATS, LOG_LEVELS, configure_logging
+from raftsched.common.logs import LOG_FORMATS, LOG_LEVELS, configure_logging
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
 

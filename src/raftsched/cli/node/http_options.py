@@ -11,13 +11,13 @@ from typing import Any
 
 import click
 
-from raftsched import masking
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import HomePath, parse_address
+from raftsched.common import masking
+from raftsched.common.saved_text import token_lines
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
-from raftsched.saved_text import token_lines
 
 MIN_TOKEN_LENGTH = 16
 _PATH = HomePath(path_type=Path)

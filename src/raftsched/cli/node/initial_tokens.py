@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends
+from raftsched.common.saved_text import decode_text
 from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
-from raftsched.saved_text import decode_text
 from raftsched.v1 import access_pb2
 
 _KEYS = ("role", "sha256", "namespace", "queues")

@@ -21,15 +21,15 @@ from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.parsing.amounts import read_duration_ms
 from raftsched.cli.parsing.text_files import has_undecoded, read_file, with_unix_line_ends
 from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address
-from raftsched.client.sizes import parse_size
 from raftsched.client.transport.addresses import split_addresses
-from raftsched.logs import LOG_FORMATS, LOG_LEVELS
+from raftsched.common.logs import LOG_FORMATS, LOG_LEVELS
+from raftsched.common.saved_text import decode_text
+from raftsched.common.sizes import parse_size
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
 from raftsched.node.config import BOOTSTRAP_WAIT_MS, DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
-from raftsched.saved_text import decode_text
 
 VARIABLE_PREFIX = "RAFTSCHED_"
 

@@ -11,11 +11,11 @@ from typing import Any, NoReturn
 
 import click
 
-from raftsched import masking
 from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
 from raftsched.client.transport.network import OTHER_HOST_ADVICE, is_for_other_host
-from raftsched.installation import NotInstalled, obstacle_to_server
+from raftsched.common import masking
+from raftsched.common.installation import NotInstalled, obstacle_to_server
 
 OK = 0
 ERROR = 1

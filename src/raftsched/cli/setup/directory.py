@@ -19,15 +19,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftsched import system
-from raftsched.access_tokens import new_token
 from raftsched.cli.node.initial_tokens import initial_grant
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.setup.addresses import NodeAddress
+from raftsched.common import system
+from raftsched.common.access_tokens import new_token
+from raftsched.common.saved_text import decode_text
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import INITIAL_BUDGET_PERCENT
-from raftsched.saved_text import decode_text
 from raftsched.store.files.durable import make_directory, sync_directory
 
 ADMIN, APPLICATION, WORKERS = "admin", "application", "workers"

@@ -9,8 +9,8 @@ import threading
 import time
 from typing import NoReturn
 
-from raftsched import system
 from raftsched.client import Worker
+from raftsched.common import system
 
 # How long the parent waits for the worker after a stop signal. An idle worker ends within this time.
 _PARENT_WAITS_S = 2.0

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import click
 
-from raftsched import system
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.parsing.input_warnings import exposed_secret
 from raftsched.cli.parsing.values import DURATION, HomePath, Keyword, WholeNumber
@@ -25,8 +24,9 @@ from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
 from raftsched.client.worker.session_records import default_directory
 from raftsched.client.worker.signals import surviving_sighup
-from raftsched.installation import needing_extra
-from raftsched.logs import LOG_FORMATS, LOG_LEVELS, event_formatter
+from raftsched.common import system
+from raftsched.common.installation import needing_extra
+from raftsched.common.logs import LOG_FORMATS, LOG_LEVELS, event_formatter
 
 _HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
 _URL_VARIABLE = "RAFTSCHED_HANDLER_URL"

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from raftsched import masking
-from raftsched.saved_text import decode_text
+from raftsched.common import masking
+from raftsched.common.saved_text import decode_text
 
 log = logging.getLogger("raftsched.cli.env_files")
 

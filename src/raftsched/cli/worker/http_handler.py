@@ -11,13 +11,13 @@ from urllib.parse import quote
 
 import aiohttp
 
-from raftsched import masking
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, JsonResult
+from raftsched.common import masking
+from raftsched.common.version import VERSION
 from raftsched.model.content_types import is_json
 from raftsched.model.http_responses import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
-from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
 

@@ -14,8 +14,8 @@ from types import FrameType
 
 import click
 
-from raftsched import system
-from raftsched.installation import needing_extra
+from raftsched.common import system
+from raftsched.common.installation import needing_extra
 
 # Changes are debounced for this long, since saving in an editor or a git checkout writes several times.
 _DEBOUNCE_MS = 400

@@ -18,7 +18,7 @@ from raftsched.cli.worker.shell_process import (
     run_command,
 )
 from raftsched.client import Context, PlainFailure
-from raftsched.client.attempt_output import AttemptOutput
+from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.transport.token import SHELL_JOB_VARIABLE
 from raftsched.client.worker.leases import stop_by_s
 

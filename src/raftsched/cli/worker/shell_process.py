@@ -23,11 +23,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Self
 
-from raftsched import masking, system
 from raftsched.cli.worker.terminal_text import plain_text
-from raftsched.client.attempt_output import CONTINUATION_BYTES
+from raftsched.client.attempt.attempt_output import CONTINUATION_BYTES
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
-from raftsched.system import Account
+from raftsched.common import masking, system
+from raftsched.common.system import Account
 
 log = logging.getLogger("raftsched.cli.shell_command")
 

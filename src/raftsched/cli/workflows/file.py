@@ -20,8 +20,8 @@ from raftsched.cli.parsing.text_files import has_undecoded, with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Node
+from raftsched.common.saved_text import decode_text
 from raftsched.model.limits import WORKFLOW_MAX_NODES
-from raftsched.saved_text import decode_text
 
 # The depth limit is generous, since payloads may be deeply nested, but it must protect Python's recursive JSON encoder.
 _MAX_DEPTH = 500

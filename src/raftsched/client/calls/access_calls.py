@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
 from typing import Any
 
-from raftsched.access_tokens import new_token
-from raftsched.client import access
-from raftsched.client.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import assign, build, checked_request_id, extend, member_name, set_duration
+from raftsched.client.types import access
+from raftsched.client.types.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
+from raftsched.common.access_tokens import new_token
 from raftsched.v1 import access_pb2
 
 

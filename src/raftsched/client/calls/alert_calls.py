@@ -5,7 +5,11 @@ from datetime import timedelta
 
 from google.protobuf.message import Message
 
-from raftsched.client.alerts import (
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import DeadlineExceeded
+from raftsched.client.messages.fields import as_duration, assign, build, extend, member_name, set_duration, set_labels
+from raftsched.client.transport import blocking
+from raftsched.client.types.alerts import (
     Alert,
     AlertChannel,
     AlertDelivery,
@@ -16,11 +20,7 @@ from raftsched.client.alerts import (
     delivery_value,
     rule_value,
 )
-from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import DeadlineExceeded
-from raftsched.client.messages.fields import as_duration, assign, build, extend, member_name, set_duration, set_labels
-from raftsched.client.transport import blocking
-from raftsched.client.values import SkipReason
+from raftsched.client.types.values import SkipReason
 from raftsched.v1 import alert_pb2
 
 _POLL_INTERVAL_S = 0.25

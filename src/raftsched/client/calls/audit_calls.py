@@ -3,9 +3,9 @@
 from collections.abc import AsyncIterator
 from datetime import datetime
 
-from raftsched.client.audit import AuditRecord, record_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages.fields import assign, build, set_time
+from raftsched.client.types.audit import AuditRecord, record_value
 from raftsched.v1 import audit_pb2
 
 

@@ -4,10 +4,10 @@ from collections.abc import AsyncIterator
 from datetime import datetime, timedelta
 from functools import partial
 
-from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages.fields import assign, build, set_duration, set_time
 from raftsched.client.messages.names import change_job, id_of, pages_with_predecessors
+from raftsched.client.types.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.v1 import backfill_pb2
 
 

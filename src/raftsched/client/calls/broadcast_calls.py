@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from datetime import timedelta
 
-from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import RaftschedError
 from raftsched.client.messages.fields import (
@@ -16,6 +15,7 @@ from raftsched.client.messages.fields import (
     within,
 )
 from raftsched.client.transport import blocking
+from raftsched.client.types.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.v1 import broadcast_pb2
 from raftsched.v1.broadcast_pb2 import PublishBroadcastsRequest, ReceiveBroadcastsRequest, ReceiveBroadcastsResponse
 

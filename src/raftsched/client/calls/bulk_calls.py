@@ -5,12 +5,19 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any
 
-from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkMatch, BulkPreview, BulkState, bulk_action_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages.fields import build, member_name, require
 from raftsched.client.messages.filters import bulk_filter, execution_filter, job_filter
 from raftsched.client.transport import blocking
 from raftsched.client.transport.failover import checked_timeout
+from raftsched.client.types.bulk_actions import (
+    BulkAction,
+    BulkKind,
+    BulkMatch,
+    BulkPreview,
+    BulkState,
+    bulk_action_value,
+)
 from raftsched.v1 import bulk_pb2
 
 _EXAMPLES = 10

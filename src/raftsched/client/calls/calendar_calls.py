@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages.convert_schedules import calendar_message, calendar_value
 from raftsched.client.messages.fields import build
-from raftsched.client.schedules import Calendar
+from raftsched.client.types.schedules import Calendar
 from raftsched.v1 import calendar_pb2
 
 

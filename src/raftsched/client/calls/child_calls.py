@@ -5,13 +5,13 @@ from typing import Any
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
-from raftsched.client.journals import JournalEntry, journal_entry_value
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json, value_or_bytes
-from raftsched.client.values import Child
+from raftsched.client.types.journals import JournalEntry, journal_entry_value
+from raftsched.client.types.values import Child
 from raftsched.v1 import child_pb2
 
 

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.cluster_values import ClusterStatus, NodeStatus
-from raftsched.client.health import ClusterHealth, health_value
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
+from raftsched.client.types.cluster_values import ClusterStatus, NodeStatus
+from raftsched.client.types.health import ClusterHealth, health_value
 from raftsched.v1 import cluster_pb2, job_pb2
 
 

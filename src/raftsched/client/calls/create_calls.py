@@ -14,12 +14,12 @@ from raftsched.client.errors import RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
-from raftsched.client.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
-from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.busy_loop import second_try
 from raftsched.client.transport.delays import create_on_any_release
-from raftsched.client.values import (
+from raftsched.client.types.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
+from raftsched.client.types.schedules import CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.types.values import (
     CatchUpPolicy,
     DependencyRule,
     JitterMode,

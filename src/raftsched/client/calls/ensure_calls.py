@@ -4,14 +4,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.ensured import Ensured, EnsureOutcome, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import calendar_message
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build, checked_request_id, require, within
-from raftsched.client.schedules import Calendar
-from raftsched.client.values import Job, JobSpec
+from raftsched.client.types.ensured import Ensured, EnsureOutcome, LimitSpec, ResourceKind, WorkflowSpec
+from raftsched.client.types.schedules import Calendar
+from raftsched.client.types.values import Job, JobSpec
 from raftsched.v1 import apply_pb2, limit_pb2
 
 # An `apply` with more resources than this is first validated as a whole, and then applied in chunks of this size.

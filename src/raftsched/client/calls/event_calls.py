@@ -9,11 +9,11 @@ from typing import cast
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import JobNotFound, PermissionDenied, RaftschedError, Unauthenticated, Unavailable
-from raftsched.client.events import EventBatch, EventType
 from raftsched.client.messages.fields import assign, build, extend, member_name
 from raftsched.client.messages.names import id_of
 from raftsched.client.transport import blocking
 from raftsched.client.transport.stubs import Metadata, Stream, Stubs
+from raftsched.client.types.events import EventBatch, EventType
 from raftsched.v1 import event_pb2
 
 _Stream = Stream[event_pb2.WatchEventsResponse]

@@ -9,7 +9,7 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, counted_from, extend, set_time
 from raftsched.client.messages.names import key_fields, pages_with_predecessors
 from raftsched.client.transport import request_ids
-from raftsched.client.values import (
+from raftsched.client.types.values import (
     Execution,
     Occurrence,
     SkippedOccurrence,

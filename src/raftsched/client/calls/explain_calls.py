@@ -3,9 +3,9 @@
 from datetime import date, datetime
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.explanations import Explanation, explanation_value
 from raftsched.client.messages.fields import assign, build, set_time
 from raftsched.client.messages.names import key_fields
+from raftsched.client.types.explanations import Explanation, explanation_value
 from raftsched.v1 import explain_pb2
 
 

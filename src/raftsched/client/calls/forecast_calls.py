@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from raftsched.client import forecasts
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import (
@@ -16,9 +15,10 @@ from raftsched.client.messages.fields import (
     within,
 )
 from raftsched.client.messages.names import key_fields
-from raftsched.client.queues import rates_value
 from raftsched.client.transport.delays import with_times
-from raftsched.client.values import JobSpec
+from raftsched.client.types import forecasts
+from raftsched.client.types.queues import rates_value
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import forecast_pb2, job_pb2
 
 

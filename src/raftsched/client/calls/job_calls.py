@@ -12,7 +12,7 @@ from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.updates import job_changes, update_on_any_release
 from raftsched.client.transport.stubs import Method, Response
-from raftsched.client.values import Job, Triggered
+from raftsched.client.types.values import Job, Triggered
 from raftsched.v1 import job_pb2
 
 

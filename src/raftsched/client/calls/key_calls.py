@@ -15,7 +15,7 @@ from raftsched.client.errors import from_refusal
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, require, set_duration
 from raftsched.client.transport import request_ids
-from raftsched.client.values import KeyClaim
+from raftsched.client.types.values import KeyClaim
 from raftsched.v1 import dedup_pb2
 
 

@@ -11,9 +11,9 @@ from datetime import timedelta
 from raftsched.client.calls.coalescing import BULK_KEYS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, RaftschedError
-from raftsched.client.key_values import KeyValue, KeyWrite, SetStatus
 from raftsched.client.messages.fields import as_duration, build, counted_from, require, set_duration, within
 from raftsched.client.transport import blocking
+from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
 from raftsched.v1 import dedup_pb2
 
 # The keys of one read, and the members of one page.

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
-from raftsched.client.values import Limit, LimitScope
+from raftsched.client.types.values import Limit, LimitScope
 from raftsched.v1 import limit_pb2
 
 

@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import NodeTooOld, RaftschedError
 from raftsched.client.messages.fields import build
-from raftsched.client.outputs import OutputPart
 from raftsched.client.transport import blocking
+from raftsched.client.types.outputs import OutputPart
 from raftsched.v1 import execution_pb2
 from raftsched.v1.execution_pb2 import GetExecutionRequest, GetOutputRequest, GetOutputResponse
 

@@ -5,14 +5,21 @@ from datetime import timedelta
 from itertools import islice
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.cluster_values import WorkerStatus
 from raftsched.client.errors import InvalidField
-from raftsched.client.handler_stats import HandlerOrder, HandlerReport, HandlerStats
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
 from raftsched.client.messages.filters import ALL_NAMESPACES
-from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, history_values, outlook_value, queue_value
+from raftsched.client.types.cluster_values import WorkerStatus
+from raftsched.client.types.handler_stats import HandlerOrder, HandlerReport, HandlerStats
+from raftsched.client.types.queues import (
+    Queue,
+    QueueHistoryStep,
+    QueueOutlook,
+    history_values,
+    outlook_value,
+    queue_value,
+)
 from raftsched.v1 import queue_pb2
 
 _PAGE_SIZE_MAX = 1_000

@@ -23,8 +23,8 @@ from raftsched.client.messages.filters import (
     execution_filter,
     job_filter,
 )
-from raftsched.client.searches import FailedWorker, FailureGroup, Failures, JobOrder, group_value
-from raftsched.client.values import DeadLetter, Execution, Job, JobState
+from raftsched.client.types.searches import FailedWorker, FailureGroup, Failures, JobOrder, group_value
+from raftsched.client.types.values import DeadLetter, Execution, Job, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
 OnProgress = Callable[[float], None]

@@ -21,7 +21,7 @@ from raftsched.client.messages import removed
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
-from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
+from raftsched.client.types.values import Execution, ExecutionState, Job, JobState, Triggered
 from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest, WaitForResultsResponse
 
 # The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.

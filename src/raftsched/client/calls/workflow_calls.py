@@ -12,8 +12,8 @@ from raftsched.client.messages.fields import build, member_name, set_time, time_
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport.delays import create_on_any_release
-from raftsched.client.values import Node, NodeState, Workflow
-from raftsched.client.workflow_values import (
+from raftsched.client.types.values import Node, NodeState, Workflow
+from raftsched.client.types.workflow_values import (
     NodeRun,
     WorkflowInfo,
     WorkflowRun,

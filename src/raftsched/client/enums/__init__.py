@@ -1,7 +1,7 @@
 """The enums of the API, which proto/generate.py writes from the .proto files.
 
-Import each from the SDK module of the same name, as in `from raftsched.client.access import Role`. That module is the
-enum's `__module__`, so that every release can read its pickles.
+Import each from the module of the same name in `types/`. That module gives the enum its released `__module__`, so that
+every release can read its pickles.
 """
 
 from enum import StrEnum

@@ -15,7 +15,7 @@ class Role(StrEnum):
     * HOST: May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.
     """
 
-    __module__ = "raftsched.client.access"
+    __module__ = "raftsched.client.types.access"
 
     UNSPECIFIED = "UNSPECIFIED"
     VIEWER = "VIEWER"
@@ -35,7 +35,7 @@ class AccessMode(StrEnum):
     * ENFORCE: Every call needs a role that allows it.
     """
 
-    __module__ = "raftsched.client.access"
+    __module__ = "raftsched.client.types.access"
 
     UNSPECIFIED = "UNSPECIFIED"
     OPEN = "OPEN"
@@ -52,7 +52,7 @@ class GrantKind(StrEnum):
       grant.
     """
 
-    __module__ = "raftsched.client.access"
+    __module__ = "raftsched.client.types.access"
 
     UNSPECIFIED = "UNSPECIFIED"
     TOKEN = "TOKEN"

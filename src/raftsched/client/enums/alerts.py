@@ -31,7 +31,7 @@ class AlertKind(StrEnum):
     * CIRCUIT_OPEN: A circuit breaker is open. From cluster level 6 on.
     """
 
-    __module__ = "raftsched.client.alerts"
+    __module__ = "raftsched.client.types.alerts"
 
     UNSPECIFIED = "UNSPECIFIED"
     STARTS_LATE = "STARTS_LATE"
@@ -66,7 +66,7 @@ class AlertEnd(StrEnum):
     * UNWATCHED: The rule was changed or deleted, or the job no longer matches it.
     """
 
-    __module__ = "raftsched.client.alerts"
+    __module__ = "raftsched.client.types.alerts"
 
     UNSPECIFIED = "UNSPECIFIED"
     JOB_SUCCEEDED = "JOB_SUCCEEDED"
@@ -85,7 +85,7 @@ class ChannelState(StrEnum):
       or PutAlertChannel replaces the channel.
     """
 
-    __module__ = "raftsched.client.alerts"
+    __module__ = "raftsched.client.types.alerts"
 
     UNSPECIFIED = "UNSPECIFIED"
     UNTRIED = "UNTRIED"
@@ -102,7 +102,7 @@ class DeliveryState(StrEnum):
     * FAILED: All attempts have failed.
     """
 
-    __module__ = "raftsched.client.alerts"
+    __module__ = "raftsched.client.types.alerts"
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"

@@ -12,7 +12,7 @@ class CallerProof(StrEnum):
     * PROXY: The name is a user name that a trusted proxy has sent. Since 0.3.0.
     """
 
-    __module__ = "raftsched.client.audit"
+    __module__ = "raftsched.client.types.audit"
 
     UNSPECIFIED = "UNSPECIFIED"
     STATED = "STATED"

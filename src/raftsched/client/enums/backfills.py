@@ -8,7 +8,7 @@ class BackfillState(StrEnum):
     * DONE: The backfill has fired all its executions. They may still be running.
     """
 
-    __module__ = "raftsched.client.backfills"
+    __module__ = "raftsched.client.types.backfills"
 
     UNSPECIFIED = "UNSPECIFIED"
     RUNNING = "RUNNING"

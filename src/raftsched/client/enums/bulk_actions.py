@@ -15,7 +15,7 @@ class BulkKind(StrEnum):
     * DELETE_JOBS: All jobs. A job is refused while one of its executions is leased or running.
     """
 
-    __module__ = "raftsched.client.bulk_actions"
+    __module__ = "raftsched.client.types.bulk_actions"
 
     UNSPECIFIED = "UNSPECIFIED"
     REPLAY_DEAD_LETTERS = "REPLAY_DEAD_LETTERS"
@@ -31,7 +31,7 @@ class BulkState(StrEnum):
     """The state of a bulk action.
     """
 
-    __module__ = "raftsched.client.bulk_actions"
+    __module__ = "raftsched.client.types.bulk_actions"
 
     UNSPECIFIED = "UNSPECIFIED"
     RUNNING = "RUNNING"

@@ -16,7 +16,7 @@ class NodeHealth(StrEnum):
     * STALLED: The node's disk or its core thread has hung for more than 3 s. The node refuses calls. Since 0.3.0.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SERVING = "SERVING"
@@ -36,7 +36,7 @@ class NodeRole(StrEnum):
     * LEARNER: The node has not caught up yet. It counts neither in elections nor towards committing changes.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     VOTER = "VOTER"
@@ -57,7 +57,7 @@ class AlarmKind(StrEnum):
       DISKS_NEARLY_FULL.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     CLOCK = "CLOCK"
@@ -74,7 +74,7 @@ class PortCallers(StrEnum):
     * CERTIFICATE: A certificate from the node's CA.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     ANYONE = "ANYONE"
@@ -91,7 +91,7 @@ class ProtectionState(StrEnum):
     * UNKNOWN: The known ports are protected, but those of some member are unknown.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     PROTECTED = "PROTECTED"
@@ -109,7 +109,7 @@ class ProtectionGapKind(StrEnum):
     * DIFFERENCE: The members protect a port in different ways.
     """
 
-    __module__ = "raftsched.client.cluster_values"
+    __module__ = "raftsched.client.types.cluster_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     UNKNOWN_NODE = "UNKNOWN_NODE"

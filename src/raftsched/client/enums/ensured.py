@@ -6,7 +6,7 @@ class ResourceKind(StrEnum):
     """The type of a named resource.
     """
 
-    __module__ = "raftsched.client.ensured"
+    __module__ = "raftsched.client.types.ensured"
 
     UNSPECIFIED = "UNSPECIFIED"
     JOB = "JOB"
@@ -28,7 +28,7 @@ class EnsureOutcome(StrEnum):
     * IN_USE: The calendar was not pruned, because a job outside the request uses it. A dry run reports PRUNED.
     """
 
-    __module__ = "raftsched.client.ensured"
+    __module__ = "raftsched.client.types.ensured"
 
     UNSPECIFIED = "UNSPECIFIED"
     UNCHANGED = "UNCHANGED"

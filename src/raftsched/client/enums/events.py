@@ -16,7 +16,7 @@ class EventType(StrEnum):
     * ALERT_RAISED: An alert or a cluster alarm was raised, or resolved.
     """
 
-    __module__ = "raftsched.client.events"
+    __module__ = "raftsched.client.types.events"
 
     UNSPECIFIED = "UNSPECIFIED"
     EXECUTION_PENDING = "EXECUTION_PENDING"

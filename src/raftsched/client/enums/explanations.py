@@ -54,7 +54,7 @@ class ExplainReason(StrEnum):
     * NO_RECORD: No record of that time is kept, or the search did not reach it.
     """
 
-    __module__ = "raftsched.client.explanations"
+    __module__ = "raftsched.client.types.explanations"
 
     UNSPECIFIED = "UNSPECIFIED"
     NO_QUORUM = "NO_QUORUM"

@@ -15,7 +15,7 @@ class ScheduleMarkKind(StrEnum):
     * EXCLUDED: Ticks are removed by an exclude expression.
     """
 
-    __module__ = "raftsched.client.forecasts"
+    __module__ = "raftsched.client.types.forecasts"
 
     UNSPECIFIED = "UNSPECIFIED"
     CLOCK_CHANGE = "CLOCK_CHANGE"

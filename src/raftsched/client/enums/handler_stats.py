@@ -10,7 +10,7 @@ class HandlerOrder(StrEnum):
     * NAME: By namespace, and then by handler.
     """
 
-    __module__ = "raftsched.client.handler_stats"
+    __module__ = "raftsched.client.types.handler_stats"
 
     UNSPECIFIED = "UNSPECIFIED"
     SLOWDOWN = "SLOWDOWN"

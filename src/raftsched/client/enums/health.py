@@ -8,7 +8,7 @@ class Verdict(StrEnum):
     * UNKNOWN: No problem was found, but the check stopped before it had scanned everything.
     """
 
-    __module__ = "raftsched.client.health"
+    __module__ = "raftsched.client.types.health"
 
     UNSPECIFIED = "UNSPECIFIED"
     HEALTHY = "HEALTHY"
@@ -36,7 +36,7 @@ class HealthProblemKind(StrEnum):
     * UNREGISTERED_SCHEDULE: A running worker has a task whose schedule it could not register. Since 0.5.0.
     """
 
-    __module__ = "raftsched.client.health"
+    __module__ = "raftsched.client.types.health"
 
     UNSPECIFIED = "UNSPECIFIED"
     NODE = "NODE"

@@ -9,7 +9,7 @@ class JournalEntryType(StrEnum):
     * PATCH: The handler has taken the new branch of a change to its code.
     """
 
-    __module__ = "raftsched.client.journals"
+    __module__ = "raftsched.client.types.journals"
 
     UNSPECIFIED = "UNSPECIFIED"
     STEP = "STEP"
@@ -28,7 +28,7 @@ class JournalOutcome(StrEnum):
       null.
     """
 
-    __module__ = "raftsched.client.journals"
+    __module__ = "raftsched.client.types.journals"
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"

@@ -13,7 +13,7 @@ class Backoff(StrEnum):
     * LINEAR: The delay is initial_backoff times the number of failed attempts.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     EXPONENTIAL = "EXPONENTIAL"
@@ -31,7 +31,7 @@ class JitterMode(StrEnum):
       occurrences of a job. An occurrence whose due time precedes the job's registration or update is due at once.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     AFTER = "AFTER"
@@ -50,7 +50,7 @@ class OverlapPolicy(StrEnum):
       instead.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     SKIP = "SKIP"
@@ -67,7 +67,7 @@ class IfWaiting(_AnyCase):
     * KEEP: The waiting job stays as it is.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     REPLACE = "REPLACE"
@@ -83,7 +83,7 @@ class IfRunning(_AnyCase):
     * REPLACE: The job that has begun is cancelled.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     QUEUE = "QUEUE"
@@ -103,7 +103,7 @@ class CatchUpPolicy(StrEnum):
       minute when unset) and was not missed during a pause.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     LATEST = "LATEST"
@@ -126,7 +126,7 @@ class DependencyRule(StrEnum):
       can depend on such an error step. Needs cluster level 4.
     """
 
-    __module__ = "raftsched.client.policies"
+    __module__ = "raftsched.client.types.policies"
 
     UNSPECIFIED = "UNSPECIFIED"
     ALL_SUCCESS = "ALL_SUCCESS"

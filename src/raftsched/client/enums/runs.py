@@ -6,7 +6,7 @@ class RunOutcome(StrEnum):
     """The state of a run: a value of ExecutionState, or SKIPPED.
     """
 
-    __module__ = "raftsched.client.runs"
+    __module__ = "raftsched.client.types.runs"
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"

@@ -9,7 +9,7 @@ class GapPolicy(StrEnum):
     * SHIFT: The tick fires at the first instant after the gap.
     """
 
-    __module__ = "raftsched.client.schedules"
+    __module__ = "raftsched.client.types.schedules"
 
     UNSPECIFIED = "UNSPECIFIED"
     SHIFT = "SHIFT"
@@ -22,7 +22,7 @@ class FoldPolicy(StrEnum):
     * UNSPECIFIED: Means FIRST.
     """
 
-    __module__ = "raftsched.client.schedules"
+    __module__ = "raftsched.client.types.schedules"
 
     UNSPECIFIED = "UNSPECIFIED"
     FIRST = "FIRST"
@@ -40,7 +40,7 @@ class CalendarRule(StrEnum):
       ticks a day.
     """
 
-    __module__ = "raftsched.client.schedules"
+    __module__ = "raftsched.client.types.schedules"
 
     UNSPECIFIED = "UNSPECIFIED"
     EXCLUDE = "EXCLUDE"

@@ -10,7 +10,7 @@ class JobOrder(StrEnum):
       that fires or is changed between two pages moves in this order, so it may be listed twice or not at all.
     """
 
-    __module__ = "raftsched.client.searches"
+    __module__ = "raftsched.client.types.searches"
 
     UNSPECIFIED = "UNSPECIFIED"
     OLDEST = "OLDEST"

@@ -14,7 +14,7 @@ class JobState(StrEnum):
     * NOT_NEEDED: The job has the rule ANY_FAILED, and its upstreams have ended without a failure for it to handle.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULED = "SCHEDULED"
@@ -37,7 +37,7 @@ class ExecutionState(StrEnum):
       key or overlap policy defers it instead: until retry_time, or if that is unset, until the work ahead ends.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"
@@ -57,7 +57,7 @@ class AttemptOutcome(StrEnum):
     * SNOOZED: The handler asked to run again later. This uses no attempt.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SUCCEEDED = "SUCCEEDED"
@@ -71,7 +71,7 @@ class ExecutionCause(StrEnum):
     """The event that started an execution.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULE = "SCHEDULE"
@@ -95,7 +95,7 @@ class SkipReason(StrEnum):
     * NOT_NEEDED: The job has the rule ANY_FAILED, and no upstream failed for that time.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     OVERLAP = "OVERLAP"
@@ -118,7 +118,7 @@ class UpstreamState(StrEnum):
     * UNFINISHED: The upstream has not ended, which the rules ANY_SUCCESS and ANY_FAILED allow.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SUCCEEDED = "SUCCEEDED"
@@ -132,7 +132,7 @@ class LimitScope(StrEnum):
     """What a limit applies to.
     """
 
-    __module__ = "raftsched.client.values"
+    __module__ = "raftsched.client.types.values"
 
     UNSPECIFIED = "UNSPECIFIED"
     QUEUE = "QUEUE"

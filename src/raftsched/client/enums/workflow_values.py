@@ -10,7 +10,7 @@ class WorkflowState(StrEnum):
     * COMPLETED: No further run will begin, and the last run has ended.
     """
 
-    __module__ = "raftsched.client.workflow_values"
+    __module__ = "raftsched.client.types.workflow_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULED = "SCHEDULED"
@@ -35,7 +35,7 @@ class RunState(StrEnum):
     * NOT_NEEDED: The step has the rule ANY_FAILED, and no upstream failed. The run can still succeed.
     """
 
-    __module__ = "raftsched.client.workflow_values"
+    __module__ = "raftsched.client.types.workflow_values"
 
     UNSPECIFIED = "UNSPECIFIED"
     WAITING = "WAITING"

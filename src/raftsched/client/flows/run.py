@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.message import Message
 
-from raftsched.client.dedup import BlockingCalls, Calls
+from raftsched.client.attempt.dedup import BlockingCalls, Calls
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.errors import (
     DisksNearlyFull,
     InvalidField,
@@ -32,7 +33,6 @@ from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.step_errors import is_partial
-from raftsched.client.notes import Notes
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry

@@ -12,12 +12,12 @@ from collections.abc import Iterator, Mapping
 from types import MemberDescriptorType
 from typing import Any
 
-from raftsched import masking
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.flows.values import Shape, Shapes
 from raftsched.client.messages.failure_reports import MAX_CLASSES, class_names, truncate
 from raftsched.client.messages.results import to_compact_json
 from raftsched.client.outcomes import StepFailed
+from raftsched.common import masking
 from raftsched.v1.child_pb2 import StepError
 
 logger = logging.getLogger(__name__)

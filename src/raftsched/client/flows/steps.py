@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 
 from google.protobuf.message import Message
 
-from raftsched.client.dedup import BlockingCalls, Calls, KeyBusy
+from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.flows import transactions
 from raftsched.client.flows.journal import STEP, Identity
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step

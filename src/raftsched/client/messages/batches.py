@@ -4,7 +4,7 @@ from collections.abc import Hashable
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
 # The maximum number of jobs, and of different job keys, in one BatchCreateJobs; see job.proto.

@@ -9,7 +9,6 @@ from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any
 
-from raftsched.client import cluster_values, values
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.convert_schedules import SCHEDULE_FIELDS, recurrence, set_one_off, set_rule, set_schedule
 from raftsched.client.messages.decoding import from_message
@@ -28,10 +27,11 @@ from raftsched.client.messages.fields import (
 )
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.plain_settings import plain_settings, set_plain_settings
-from raftsched.client.policies import IfRunning, IfWaiting
-from raftsched.client.progress import Progress, progress_value
-from raftsched.client.runs import run_value
-from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.types import cluster_values, values
+from raftsched.client.types.policies import IfRunning, IfWaiting
+from raftsched.client.types.progress import Progress, progress_value
+from raftsched.client.types.runs import run_value
+from raftsched.client.types.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
 
 _MAX_CACHED_PARTS = 50_000

@@ -6,7 +6,6 @@ from typing import cast
 
 from google.protobuf.message import Message
 
-from raftsched.client import values
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import quartz
 from raftsched.client.messages.fields import (
@@ -22,7 +21,8 @@ from raftsched.client.messages.fields import (
     set_time,
     time_value,
 )
-from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.types import values
+from raftsched.client.types.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import calendar_pb2, job_pb2
 
 _KINDS = ("run_at", "delay", "cron", "every")

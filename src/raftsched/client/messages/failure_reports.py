@@ -12,9 +12,9 @@ from functools import lru_cache
 from types import CodeType, TracebackType
 from typing import NamedTuple
 
-from raftsched import masking
 from raftsched.client.errors import RaftschedError
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended, checked_delay
+from raftsched.common import masking
 
 MAX_ERROR_BYTES = 4096
 # Limits on class names; see Failure in worker.proto.

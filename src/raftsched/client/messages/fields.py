@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.client.errors import InvalidField, RaftschedError
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 
 E = TypeVar("E", bound=StrEnum)
 M = TypeVar("M", bound=Message)

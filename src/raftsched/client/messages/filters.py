@@ -9,7 +9,7 @@ from uuid import UUID
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import as_duration, assign, extend, is_duration, member_name, set_labels, set_time
-from raftsched.client.values import ExecutionState, JobState
+from raftsched.client.types.values import ExecutionState, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
 F = TypeVar("F", job_pb2.JobFilter, execution_pb2.ExecutionFilter)

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 
-from raftsched.client.dedup import Calls
-from raftsched.client.draining import Draining
+from raftsched.client.attempt.dedup import Calls
+from raftsched.client.attempt.draining import Draining
 from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
 from raftsched.v1 import worker_pb2
 

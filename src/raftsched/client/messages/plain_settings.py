@@ -13,7 +13,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftsched.client.messages.fields import assign, duration_value, member_name, set_duration
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
 _WIRE_FIELDS = job_pb2.Job.DESCRIPTOR.fields_by_name

@@ -16,7 +16,7 @@ from raftsched.client.messages.convert import job_message
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import rest_of_timeout, stored_job, with_times
-from raftsched.client.values import JobSpec, Retention, RetryPolicy
+from raftsched.client.types.values import JobSpec, Retention, RetryPolicy
 from raftsched.v1 import job_pb2
 
 _KINDS = ("run_at", "delay", "cron", "every")

@@ -9,7 +9,6 @@ from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
-from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
 from raftsched.client.tasks.connection import Connection
@@ -18,6 +17,7 @@ from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
 from raftsched.client.transport.pem_files import PemFiles, Plaintext
+from raftsched.client.types.ensured import Ensured
 
 if TYPE_CHECKING:
     import grpc

@@ -9,10 +9,10 @@ import typing
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.transport.lazy import LazyAttribute
+from raftsched.common import system
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.codec import Codec

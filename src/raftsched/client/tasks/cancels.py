@@ -19,7 +19,7 @@ from raftsched.client.errors import (
 from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.tasks.own_jobs import job_of_task
 from raftsched.client.tasks.sending import Origin, Sender
-from raftsched.client.values import Job, JobState
+from raftsched.client.types.values import Job, JobState
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from functools import wraps
 from threading import get_ident
 from typing import ParamSpec, TypeVar
 
-from raftsched import system
+from raftsched.common import system
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -17,7 +17,7 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.names import with_task_name
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 from raftsched.client.errors import JobNotFound
 from raftsched.client.messages import removed
 from raftsched.client.messages.convert import job_value
-from raftsched.client.values import Job
+from raftsched.client.types.values import Job
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:

@@ -14,15 +14,15 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import TYPE_CHECKING
 
-from raftsched.client.access import AccessMode, Role
-from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build
 from raftsched.client.tasks.earlier.votes import Voter
 from raftsched.client.tasks.names import NO_TASK_WARNING, package_of, with_task_name
-from raftsched.client.values import JobSpec
+from raftsched.client.types.access import AccessMode, Role
+from raftsched.client.types.ensured import Ensured
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import apply_pb2
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from raftsched.client.tasks.connection import Connected
 from raftsched.client.transport import request_ids
 from raftsched.client.transport.delays import create_on_any_release, stored_job
 from raftsched.client.transport.repeats import first_id_of_repeat
-from raftsched.client.values import JobSpec
+from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
 

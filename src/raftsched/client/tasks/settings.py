@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import Any, TypedDict
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.policies import (
+from raftsched.client.types.policies import (
     CatchUpPolicy,
     DependencyRule,
     IfRunningChoice,
@@ -15,8 +15,8 @@ from raftsched.client.policies import (
     Retention,
     RetryPolicy,
 )
-from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
-from raftsched.client.values import JobHandle
+from raftsched.client.types.schedules import CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.types.values import JobHandle
 
 
 class SharedSettings(TypedDict, total=False):

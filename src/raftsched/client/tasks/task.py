@@ -15,7 +15,6 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
-from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
 from raftsched.client.tasks.named_schedules import NamedSchedule, OutgoingSchedule, job_name_of
@@ -30,7 +29,8 @@ from raftsched.client.tasks.settings import (
     require_known,
 )
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
-from raftsched.client.values import Job, JobSpec, JobState
+from raftsched.client.types.progress import Progress
+from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import job_pb2
 
 P = ParamSpec("P")

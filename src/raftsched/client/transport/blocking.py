@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from types import BuiltinFunctionType
 from typing import Any, TypeVar
 
-from raftsched import system
+from raftsched.common import system
 
 T = TypeVar("T")
 

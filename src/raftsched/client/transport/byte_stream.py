@@ -12,8 +12,8 @@ import ssl
 from collections.abc import Callable
 from typing import Any
 
-from raftsched import system
 from raftsched.client.transport import blocking
+from raftsched.common import system
 
 _READ_BYTES = 65_536
 

@@ -5,8 +5,8 @@ import os
 import socket
 from urllib.parse import quote
 
-from raftsched import system
 from raftsched.client.errors import InvalidField
+from raftsched.common import system
 
 CALLER_KEY = "raftsched-caller"
 NAME_MAX_BYTES = 256

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.stubs import Response
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.v1.job_pb2_comments import COMMENTS
 
 

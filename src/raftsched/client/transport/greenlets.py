@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from raftsched import system
+from raftsched.common import system
 
 _CYGRPC = "grpc._cython.cygrpc"
 

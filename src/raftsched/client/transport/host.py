@@ -12,9 +12,9 @@ import time
 import weakref
 from typing import TYPE_CHECKING
 
-from raftsched import system
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
 from raftsched.client.transport import greenlets
+from raftsched.common import system
 
 if TYPE_CHECKING:
     import grpc.aio

@@ -12,9 +12,9 @@ from importlib.resources import files
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from raftsched import masking
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import blocking, stand_in
+from raftsched.common import masking
 from raftsched.pki import handshake, pem
 
 if TYPE_CHECKING:

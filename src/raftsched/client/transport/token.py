@@ -8,10 +8,10 @@ import time
 from functools import lru_cache
 from pathlib import Path
 
-from raftsched import masking
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated
 from raftsched.client.transport import blocking
-from raftsched.saved_text import token_lines
+from raftsched.common import masking
+from raftsched.common.saved_text import token_lines
 
 logger = logging.getLogger(__name__)
 

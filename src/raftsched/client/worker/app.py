@@ -18,8 +18,6 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from raftsched import system
-from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
@@ -27,6 +25,7 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
+from raftsched.client.types.ensured import Ensured
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
@@ -39,7 +38,8 @@ from raftsched.client.worker.signals import on_signals, surviving_sighup
 from raftsched.client.worker.tasks import cancel_remaining_tasks, run_despite_exits
 from raftsched.client.worker.threads import DaemonExecutor
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S
-from raftsched.process_one import exit_at_sigterm
+from raftsched.common import system
+from raftsched.common.process_one import exit_at_sigterm
 
 if TYPE_CHECKING:
     import grpc

@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
-from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.body import Body
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.middleware import Middleware, check_middleware, wrap_in_middleware
 from raftsched.client.worker.signatures import with_two_arguments
+from raftsched.common import system
 
 # The names that the cluster accepts for a job's handler; see job.proto.
 _NAME = re.compile(r"[A-Za-z0-9_.:/-]{1,200}")

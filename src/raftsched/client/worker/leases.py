@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Protocol
 
+from raftsched.client.attempt.dedup import HandlerCalls
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.context import Context
-from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.notes import Notes
 from raftsched.client.worker.handlers import Handler
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import execution_pb2, worker_pb2

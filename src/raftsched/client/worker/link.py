@@ -22,8 +22,8 @@ from typing import Any
 import grpc
 
 import raftsched.client.threadless  # noqa: F401 Otherwise its first use would import it, and block the event loop.
+from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.context import StopReason
-from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
 from raftsched.client.worker.ack_buffer import ResultCounts, Route
 from raftsched.client.worker.credit import MAX_SLOTS, CreditPolicy

@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from raftsched.client.attempt_output import AttemptOutput
-from raftsched.client.notes import Notes
+from raftsched.client.attempt.attempt_output import AttemptOutput
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.v1 import worker_pb2
 

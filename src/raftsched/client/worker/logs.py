@@ -10,10 +10,10 @@ import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from raftsched import masking
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
+from raftsched.common import masking
 
 # Failures are logged under the name of the module that runs handlers, because users' logging filters refer to that
 # name.

@@ -13,7 +13,7 @@ import subprocess
 import threading
 from typing import Any
 
-from raftsched import system
+from raftsched.common import system
 
 _CHECK_INTERVAL_S = 0.5
 

@@ -16,15 +16,14 @@ from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
-from raftsched import system
-from raftsched.client.attempt_output import BATCH_LENGTH
+from raftsched.client.attempt.attempt_output import BATCH_LENGTH
+from raftsched.client.attempt.dedup import ClientCall
+from raftsched.client.attempt.draining import Draining
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.context import Context
-from raftsched.client.dedup import ClientCall
-from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import encode_result
-from raftsched.client.notes import Notes
 from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
@@ -32,6 +31,7 @@ from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
 from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.client.worker.stacks import Raised, chain_of
+from raftsched.common import system
 from raftsched.v1 import worker_pb2
 
 T = TypeVar("T")

@@ -17,7 +17,6 @@ from multiprocessing import resource_tracker
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from raftsched import system
 from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, Report, ReportedFailure
@@ -41,6 +40,7 @@ from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
+from raftsched.common import system
 
 # How often a busy process is polled, in case neither its pipe nor `Process.sentinel` signals its exit.
 _CHECK_INTERVAL_S = 0.5

@@ -7,7 +7,7 @@ process that exited by its own decision could race with either message, and fail
 import logging
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.sizes import parse_size
+from raftsched.common.sizes import parse_size
 
 logger = logging.getLogger(__name__)
 

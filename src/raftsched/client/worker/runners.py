@@ -19,9 +19,9 @@ from contextlib import nullcontext
 from functools import cache, partial
 
 from raftsched.client import tracing
-from raftsched.client.attempt_output import AttemptOutput
+from raftsched.client.attempt.attempt_output import AttemptOutput
+from raftsched.client.attempt.draining import Draining
 from raftsched.client.context import Context, StopReason, log_fields
-from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
-from raftsched import masking
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import user_traceback
 from raftsched.client.worker.logs import dead_letter_logger
 from raftsched.client.worker.stacks import Frame, Raised, TracedFailure
+from raftsched.common import masking
 
 logger = logging.getLogger(__name__)
 

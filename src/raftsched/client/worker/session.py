@@ -12,9 +12,8 @@ import math
 import time
 from collections.abc import Callable, Sequence
 
-from raftsched import system
+from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.context import StopReason
-from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCounts, Route
 from raftsched.client.worker.failures import LAPSE_REPORT, timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -22,6 +21,7 @@ from raftsched.client.worker.leases import HeldLeaseBlock, LeaseTable, Released,
 from raftsched.client.worker.own_starts import OwnStarts
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
+from raftsched.common import system
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -26,7 +26,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 
 _BLANK = "blank"
 # A blank record is not locked yet just after its creation, so only an older one can count as abandoned.

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from raftsched import system
+from raftsched.common import system
 
 _ALL_SIGNALS = (*system.STOP_SIGNALS, *system.HANGUP_SIGNALS)
 

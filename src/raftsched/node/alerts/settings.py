@@ -9,7 +9,7 @@ from urllib.request import getproxies, proxy_bypass
 
 from yarl import URL
 
-from raftsched import masking
+from raftsched.common import masking
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 

@@ -6,8 +6,8 @@ Several lines allow a rotation without downtime. Error messages never quote the 
 import logging
 import re
 
-from raftsched import masking
-from raftsched.saved_text import decode_text
+from raftsched.common import masking
+from raftsched.common.saved_text import decode_text
 
 logger = logging.getLogger(__name__)
 

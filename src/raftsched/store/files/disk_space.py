@@ -13,7 +13,7 @@ from pathlib import Path
 
 import lmdb
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.pages import ROOT_PAGES, UNREADABLE, Pages
 

@@ -6,7 +6,7 @@ Until a directory is synced, a power loss may undo the creation, renaming or rem
 import os
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 
 
 def sync_directory(directory: Path) -> None:

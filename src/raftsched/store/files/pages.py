@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.store.id_ranges import ranges_in
 
 ROOT_PAGES = 2

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.files.pages import BRANCH, LEAF, UNREADABLE, VALUE_ON_OWN_PAGES, Pages

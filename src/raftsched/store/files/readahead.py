@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 

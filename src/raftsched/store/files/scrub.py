@@ -8,7 +8,7 @@ an interruption at any point is harmless.
 import os
 from pathlib import Path
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.pages import BRANCH, LEAF, ROOT_PAGES, UNREADABLE, Pages
 

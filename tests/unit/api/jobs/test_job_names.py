@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Client, IdempotencyConflict, InvalidField, JobNotFound, JobSpec, JobState, SyncClient
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.store import keys

@@ -19,7 +19,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
 from raftsched.cli.setup.directory import ADMIN, ClusterDirectory
 from raftsched.client import SyncClient, TlsFiles, errors
-from raftsched.system import Account, own_account
+from raftsched.common.system import Account, own_account
 from tests.waiting import DEADLINE_S, until
 
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftsched.cli.parsing import values
 from raftsched.cli.parsing.times import parse_moment_ms
-from raftsched.client.sizes import parse_size
+from raftsched.common.sizes import parse_size
 from raftsched.model.durations import format_duration, parse_duration_ms
 
 NOW_MS = 1_900_000_000_000

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles, parse
-from raftsched.masking import StreamMask
+from raftsched.common.masking import StreamMask
 
 SAMPLE = r"""# The database
 ; another comment

@@ -23,7 +23,7 @@ from raftsched.cli.worker.shell_process import (
     run_command,
 )
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
-from raftsched.system import Account, own_account
+from raftsched.common.system import Account, own_account
 from tests.waiting import DEADLINE_S, eventually
 
 WORK = "echo $$ > pid.new; mv pid.new pid; exec sleep 600"
@@ -166,7 +166,7 @@ async def test_no_descendant_is_left_when_a_cancelled_command_returns(
 async def test_without_a_process_table_the_process_group_is_stopped(
     account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.system.process_table", lambda: None)
+    monkeypatch.setattr("raftsched.common.system.process_table", lambda: None)
     running = asyncio.create_task(run_command(WORK, account=account))
     pid = await pid_in(tmp_path)
     await cancel(running)
@@ -321,7 +321,7 @@ def test_no_user_or_the_workers_user_selects_the_workers_account() -> None:
 
 
 def test_another_user_is_refused_unless_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.system.own_account", lambda: Account("worker", 12_345, 12_345, "/"))
+    monkeypatch.setattr("raftsched.common.system.own_account", lambda: Account("worker", 12_345, 12_345, "/"))
     with pytest.raises(UserRefused, match="is for user root, but this shell worker runs as worker"):
         account_for("root")
 

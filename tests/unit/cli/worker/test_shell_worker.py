@@ -11,10 +11,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftsched import system
 from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.client import SyncClient, Worker
 from raftsched.client.worker.session_records import SessionRecords, create_blank_anywhere
+from raftsched.common import system
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 

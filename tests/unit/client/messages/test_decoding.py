@@ -3,11 +3,11 @@
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from raftsched.client.access import Grant, Role
-from raftsched.client.alerts import Alert, AlertEnd
-from raftsched.client.audit import AuditChange, AuditRecord
-from raftsched.client.backfills import Backfill
 from raftsched.client.messages.decoding import from_message
+from raftsched.client.types.access import Grant, Role
+from raftsched.client.types.alerts import Alert, AlertEnd
+from raftsched.client.types.audit import AuditChange, AuditRecord
+from raftsched.client.types.backfills import Backfill
 from raftsched.v1 import access_pb2, alert_pb2, audit_pb2, backfill_pb2
 
 

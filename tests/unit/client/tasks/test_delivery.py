@@ -19,8 +19,8 @@ from raftsched.client import (
     tracing,
 )
 from raftsched.client.calls import create_together
-from raftsched.client.spans import Spans
 from raftsched.client.tasks.delivery import deliver_together
+from raftsched.client.tracing.otel_spans import Spans
 from raftsched.client.transport import breaker, sockets
 from tests.unit.client.scripted_jobs import JobsNode, create_error, last, refusal
 from tests.unit.client.tasks.collected import Collected

@@ -21,9 +21,9 @@ from raftsched.client import (
     TaskCall,
     Worker,
 )
+from raftsched.client.internal.stored_jobs import create_each
 from raftsched.client.messages import batches
 from raftsched.client.messages.task_payloads import known_tasks
-from raftsched.client.stored_jobs import create_each
 from raftsched.client.tasks.settings import SharedSettings
 from raftsched.client.transport.repeats import TASK_SETTINGS
 from raftsched.outbox.table import new_rows

@@ -11,7 +11,7 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from raftsched.client import Client, OutcomeUnknown, Overloaded, Worker, tracing
-from raftsched.client.spans import Spans
+from raftsched.client.tracing.otel_spans import Spans
 from raftsched.client.transport import blocking, channels, failover, send_streams, sockets, token
 from raftsched.client.transport.byte_stream import ByteStream
 from tests.unit.client.faulty_proxy import FaultyProxy

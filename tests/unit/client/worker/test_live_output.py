@@ -12,7 +12,7 @@ from raftsched.cli.worker import shell_process
 from raftsched.cli.worker.env_files import Variables
 from raftsched.cli.worker.shell_handler import run_shell
 from raftsched.client import Context, Worker
-from raftsched.client.attempt_output import AttemptOutput
+from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.worker import ack_buffer, live_output
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import OUTPUT_KIND_CHECKPOINT, OUTPUT_KIND_DISCARD, OUTPUT_KIND_FINAL

@@ -21,7 +21,7 @@ import pytest
 from raftsched.client import Client, Context, KeyClaim, Snooze, Worker, current_context, enable_tracing, tracing
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.spans import Spans
+from raftsched.client.tracing.otel_spans import Spans
 from raftsched.client.worker import stalls, waits
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2

@@ -10,7 +10,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from raftsched.client import Client, Context, JobFailed, RetryPolicy, Waiting, Worker, tracing
-from raftsched.client.spans import Spans
+from raftsched.client.tracing.otel_spans import Spans
 from tests.unit.client.worker.waiting_tasks import blocking, day, in_a_group, returns_early, stages
 from tests.waiting import DEADLINE_S, eventually
 

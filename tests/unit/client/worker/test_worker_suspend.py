@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from raftsched import system
 from raftsched.client import Context, StopReason, Worker
+from raftsched.common import system
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 

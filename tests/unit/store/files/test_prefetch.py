@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched import system
+from raftsched.common import system
 from raftsched.store import arrays, keys
 from raftsched.store.environment import Store
 from raftsched.store.files import prefetch

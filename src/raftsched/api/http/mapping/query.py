@@ -8,7 +8,7 @@ from raftsched.api.http.mapping.reading import unknown_key
 from raftsched.api.http.mapping.scalars import TEXT, Field, scalar_of
 from raftsched.api.http.mapping.shapes import keys_of, map_value
 from raftsched.api.http.problems import invalid
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 
 
 @cache

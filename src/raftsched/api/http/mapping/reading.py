@@ -11,7 +11,7 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
 from raftsched.api.http.problems import Place, invalid
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import similar_keys
 from raftsched.v1 import execution_pb2, job_pb2

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftsched.api.http.mapping.scalars import Field
 from raftsched.api.http.problems import Place
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 
 # The JSON keys that differ from their field's name. An entry is "Message.field", or "field" for all messages.
 RENAMED = {

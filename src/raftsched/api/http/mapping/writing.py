@@ -13,7 +13,7 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, map_value, place_of, shape_of
 from raftsched.api.http.problems import problem_of_status
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 from raftsched.model.content_types import is_json
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 

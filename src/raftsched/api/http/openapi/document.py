@@ -13,9 +13,9 @@ from raftsched.api.http.openapi.descriptions import comment, field_description
 from raftsched.api.http.openapi.schemas import Schema, Schemas, described, record, reference
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, EXCLUDED, ROUTES
+from raftsched.common.version import VERSION
 from raftsched.model.errors import Code
 from raftsched.model.id_or_name import BY
-from raftsched.version import VERSION
 
 _TEXT = {"type": "string"}
 _PROBLEMS = {status: {"$ref": "#/components/responses/Problem"} for status in ("4XX", "5XX")}

@@ -10,7 +10,7 @@ from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value
 from raftsched.api.http.openapi.descriptions import comment, enum_description, field_description
 from raftsched.api.jobs.update import OUTPUT_ONLY
-from raftsched.descriptors import is_list
+from raftsched.common.descriptors import is_list
 
 Schema = dict[str, Any]
 

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from raftsched.client.messages import convert
 from raftsched.client.tasks.names import package_of
-from raftsched.client.values import Job, JobSpec
+from raftsched.client.types.values import Job, JobSpec
 
 PREFIX = "raftsched."
 # The application that registered the schedule. Absent if it has no name.

@@ -23,7 +23,6 @@ from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from raftsched.client.calls.waiting import never_runs
-from raftsched.client.ensured import Ensured, EnsureOutcome, ResourceKind
 from raftsched.client.errors import (
     EtagMismatch,
     InvalidField,
@@ -40,7 +39,8 @@ from raftsched.client.messages.filters import job_filter
 from raftsched.client.tasks.earlier import labels
 from raftsched.client.tasks.earlier.labels import Vote
 from raftsched.client.tasks.names import NO_TASK_WARNING, package_of, with_task_name
-from raftsched.client.values import Job, JobSpec, JobState
+from raftsched.client.types.ensured import Ensured, EnsureOutcome, ResourceKind
+from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import audit_pb2, job_pb2
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import connections
 
-from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.worker.logs import default_logging
+from raftsched.common import system
 from raftsched.django.outbox import relay, use_autocommit
 from raftsched.outbox.relay import Relay
 

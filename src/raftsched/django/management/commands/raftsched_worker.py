@@ -13,11 +13,11 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from raftsched.cli.main import main
 from raftsched.cli.worker.command import worker
+from raftsched.common.process_one import exit_at_sigterm
 from raftsched.django.application import app
 from raftsched.django.outbox import relay
 from raftsched.django.settings import settings
 from raftsched.django.stranded_rows import watching_for_stranded_rows
-from raftsched.process_one import exit_at_sigterm
 
 # These options of `raftsched worker` configure shell and HTTP handlers, which do not apply to a Django project.
 _UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}

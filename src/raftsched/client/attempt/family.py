@@ -1,0 +1,245 @@
+"""The spawns, waits and patches of one run of a handler. `Context` documents them for users."""
+
+import itertools
+from collections import Counter
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+from typing import Any
+
+from raftsched.client.attempt.children import Children
+from raftsched.client.attempt.dedup import Calls
+from raftsched.client.errors import ChildFailed, InvalidField, WaitTimeout, permanent
+from raftsched.client.flows.journal import PATCH, SPAWN, WAIT, Identity
+from raftsched.client.flows.run import Run, check_name, checking
+from raftsched.client.flows.steps import Steps
+from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.fields import build, counted_from, set_duration
+from raftsched.client.messages.lease_block import LeaseBlock
+from raftsched.client.messages.results import decoder_of, with_encoding
+from raftsched.client.tasks.task import TaskCall
+from raftsched.client.types.values import JobSpec
+from raftsched.v1 import child_pb2, job_pb2
+from raftsched.v1.child_pb2 import JournalEntry
+
+# The limits of one SpawnChildrenRequest; see child.proto.
+PAGE_JOBS = 1_000
+_PAGE_BYTES = 1024 * 1024
+
+
+class Family:
+    """What one run of a handler has spawned and waited for. A handler's threads and asyncio tasks share it.
+
+    Every run starts with an empty Family, and rebuilds it from the journal and the cluster's responses. A handler that
+    repeats its calls in the same order therefore gives each wait the same identity.
+    """
+
+    def __init__(
+        self,
+        run: Run,
+        block: LeaseBlock,
+        index: int,
+        *,
+        namespace: str,
+        idempotency_key: str,
+        stopped: Callable[[], Exception | None],
+    ) -> None:
+        self.run = run
+        self.steps = Steps(run, block, index, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
+        self._namespace = namespace
+        self._uploads = itertools.count(1)
+        # The spawns by number, and the highest number. They change under `run.lock`.
+        self._spawns: dict[int, Children[Any]] = {}
+        self._through_spawn = 0
+        # `_through_spawn` at the last wait that saw all its children end.
+        self._after_spawn = 0
+        # The number of waits that got an outcome, by their identity without its `repeat`.
+        self._waits: Counter[Identity] = Counter()
+        self._patches: dict[str, bool] = {}
+
+    async def spawn(self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> Children[Any]:
+        run = self.run
+        with checking():
+            if not isinstance(jobs, Iterable | AsyncIterable):
+                raise InvalidField("must be an iterable; put a single call in a list", field="jobs")
+            page_of = partial(build, child_pb2.SpawnChildrenRequest, **run.lease, key=key, upload=next(self._uploads))
+            probe = page_of()
+        await run.admit(calls)
+        with run.operation("spawn", key) as operation:
+            if (entry := await run.look_up(calls, call := Identity(SPAWN, probe.key))) is None:
+                probe.concurrent = operation.is_concurrent and run.has_journal
+                response: child_pb2.SpawnChildrenResponse = await run.ask(calls, probe)
+                if not response.spawn:
+                    offset = 0
+                    async for page, is_last in self._pages(jobs):
+                        request = page_of(offset=offset, last=is_last)
+                        request.concurrent = operation.is_concurrent and run.has_journal
+                        request.jobs.extend(page.jobs)
+                        with counted_from(offset):
+                            response = await run.ask(calls, request)
+                        offset += len(page.jobs)
+                run.recorded(call)
+                entry = JournalEntry(spawn=response.spawn)
+                entry.children.total = response.count
+            children: Children[Any] = Children(
+                run.calls,
+                run.notes,
+                **run.lease,
+                spawn=entry.spawn,
+                count=entry.children.total,
+                _run=run,
+                _key=probe.key,
+                _results=entry.results,
+            )
+            with run.lock:
+                self._spawns[entry.spawn] = children
+                self._through_spawn = max(self._through_spawn, entry.spawn)
+        return children
+
+    async def wait(
+        self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signal: str | None, allow_failures: bool
+    ) -> Any:
+        if signal == "":
+            raise permanent(InvalidField("must not be empty; leave it out to wait for children", field="signal"))
+        entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
+        if allow_failures:
+            self.run.failures.noticed.update(entry.failed_spawns)
+        elif self.run.is_strict and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
+            error = await self._first_failure(calls, entry)
+            self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
+            raise error
+        return _signal_value(entry) if signal else None
+
+    async def wait_any(
+        self, calls: Calls, limit: timedelta | float | None, signals: tuple[str, ...]
+    ) -> tuple[str, Any]:
+        if not signals or not all(isinstance(name, str) and name for name in signals):
+            raise permanent(InvalidField("give one or more names, each as an argument of its own", field="signals"))
+        if len(signals := tuple(dict.fromkeys(signals))) > 1:
+            self.run.require_journal("A wait for several signals")
+        entry = await self._wait(calls, limit, False, signals)
+        return entry.signal or signals[0], _signal_value(entry)
+
+    async def patched(self, calls: Calls, name: str) -> bool:
+        """Applies rule J8."""
+        run, call = self.run, Identity(PATCH, name)
+        check_name(name)
+        await run.admit(calls)
+        run.require_journal("A patch")
+        if name in self._patches:
+            return self._patches[name]
+        is_concurrent = run.has_operations
+        applies = run.journal.find(call) is not None or not run.journal.has_entries_ahead(is_concurrent=is_concurrent)
+        if applies and await run.look_up(calls, call) is None:
+            request = child_pb2.AmendJournalRequest(**run.lease, patch=name, concurrent=is_concurrent)
+            applies = (await run.ask(calls, request)).patched
+            if applies:
+                run.recorded(call)
+        return self._patches.setdefault(name, applies)
+
+    async def _wait(
+        self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
+    ) -> JournalEntry:
+        """Returns the entry of a wait that is over. Raises Suspended or WaitTimeout."""
+        run = self.run
+        await run.admit(calls)
+        with run.operation("wait"):
+            request = self._wait_request(limit, fail_fast, signals)
+            first = Identity(WAIT, through_spawn=request.through_spawn, fail_fast=request.fail_fast, signals=signals)
+            request.repeat = self._waits[first]
+            call = first._replace(repeat=request.repeat)
+            entry = await run.look_up(calls, call) or await self._check_wait(calls, request, signals)
+            self._waits[first] += 1
+            run.failures.add_wait(entry.failed_spawns)
+            counts = entry.children
+            if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
+                awaited = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
+                error = permanent(WaitTimeout(f"The wait for {awaited} has timed out."))
+                run.failures.add_timeout(error, call, is_remembered=entry.handled)
+                raise error
+            run.failures.supersede(call)
+            if not signals and not counts.unfinished:
+                self._after_spawn = request.through_spawn
+            return entry
+
+    def _wait_request(
+        self, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
+    ) -> child_pb2.CheckWaitRequest:
+        with checking():
+            signal, *others = signals or ("",)
+            request = build(
+                child_pb2.CheckWaitRequest, **self.run.lease, fail_fast=fail_fast, signal=signal, other_signals=others
+            )
+            if limit is not None:
+                # A negative timeout is valid: a handler may compute it from a deadline that has passed by a later run.
+                set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
+        if not signals:
+            request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
+        if self.run.has_journal:
+            request.strict = self.run.is_strict
+        return request
+
+    async def _check_wait(
+        self, calls: Calls, request: child_pb2.CheckWaitRequest, signals: tuple[str, ...]
+    ) -> JournalEntry:
+        response: child_pb2.CheckWaitResponse = await self.run.ask(calls, request)
+        if response.HasField("entry"):
+            self.run.recorded(Identity.of(response.entry))
+        if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
+            self.run.suspend(f"waits for {_named(signals) or 'its children'}")
+        # Without a journal, the entry is empty.
+        entry = response.entry
+        entry.value, entry.encoding = response.value, response.encoding
+        entry.children.CopyFrom(response.children)
+        if response.outcome == child_pb2.WAIT_OUTCOME_TIMED_OUT:
+            entry.outcome = child_pb2.JOURNAL_OUTCOME_TIMED_OUT
+        return entry
+
+    async def _first_failure(self, calls: Calls, wait: JournalEntry) -> ChildFailed:
+        for spawn in wait.failed_spawns:
+            children = self._spawns.get(spawn)
+            if children is not None and (error := await children._first_failure(calls)) is not None:
+                return error
+        return ChildFailed("A child had failed when this wait ended.")
+
+    async def _pages(
+        self, jobs: Iterable[Any] | AsyncIterable[Any]
+    ) -> AsyncIterator[tuple[job_pb2.BatchCreateJobsRequest, bool]]:
+        """Yields the jobs in pages, each with whether it is the last."""
+        batcher = Batcher(self._namespace, max_jobs=PAGE_JOBS, max_bytes=_PAGE_BYTES)
+        async for job in jobs if isinstance(jobs, AsyncIterable) else _each(jobs):
+            with checking():
+                full = batcher.add(self._spec_of(job))
+            if full is not None:
+                yield full, False
+        yield batcher.batch, True
+
+    def _spec_of(self, job: object) -> JobSpec:
+        if isinstance(job, JobSpec):
+            return job
+        if not isinstance(job, TaskCall):
+            raise InvalidField(f"holds a {type(job).__name__}; give task.prepare(...) or a JobSpec", field="jobs")
+        if job.task._request_id is not None or job.task._sender is not None:
+            raise InvalidField("a child has no request_id or sender; the spawn's key prevents duplicates", field="jobs")
+        # A task's prepared call has its application's default namespace. The parent may be in another, and its children
+        # must be there too.
+        return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)
+
+
+def _named(signals: tuple[str, ...]) -> str:
+    return f"the signal {' or '.join(map(repr, signals))}" if signals else ""
+
+
+def _signal_value(wait: JournalEntry) -> Any:
+    return decoder_of(object)(with_encoding(wait.value, wait.encoding))
+
+
+def _is_negative(duration: object) -> bool:
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    return isinstance(seconds, int | float) and seconds < 0
+
+
+async def _each(items: Iterable[Any]) -> AsyncIterator[Any]:
+    for item in items:
+        yield item

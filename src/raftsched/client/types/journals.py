@@ -1,0 +1,63 @@
+"""The entries of an execution's journal, as `Client.journal` lists them; see docs/children.md."""
+
+from datetime import datetime
+from typing import Any
+
+from raftsched.client.enums.journals import JournalEntryType as JournalEntryType
+from raftsched.client.enums.journals import JournalOutcome as JournalOutcome
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.frozen import frozen
+from raftsched.client.messages.results import value_or_bytes
+from raftsched.client.types.values import ChildCounts
+from raftsched.common.moved import keep_released_path
+from raftsched.v1 import child_pb2
+
+
+@frozen(kw_only=True)
+class JournalEntry:
+    """One call of a handler, such as a step, a spawn or a wait, with its outcome."""
+
+    # From 0, in the order in which the calls first reached the cluster.
+    position: int
+    type: JournalEntryType
+    # The name of a step or a patch, or the key of the spawn that was made or cancelled.
+    name: str
+    # The number of earlier entries for the same step, or for the same wait.
+    repeat: int
+    outcome: JournalOutcome
+    # With FAILED and TIMED_OUT: the handler has gone past the failure, so neither a retry nor a replay reopens it.
+    handled: bool
+    # Another step or spawn was in progress during this one.
+    concurrent: bool
+    start_time: datetime | None
+    end_time: datetime | None
+    # A step's result or a signal's value, decoded as by `Client.get_value`. It is bytes if it cannot be decoded.
+    value: Any
+    # Why a step is FAILED or RESULT_LOST.
+    error: str
+    error_class: str
+    # The number of the spawn that was made or cancelled, from 1. `Client.children` takes it.
+    spawn: int | None
+    # For a spawn or a PENDING wait, the current counts. For another wait, the counts at its end.
+    children: ChildCounts | None
+    # A wait for children covers the spawns with after_spawn < number <= through_spawn.
+    after_spawn: int
+    through_spawn: int
+    fail_fast: bool
+    # The signals that a wait is for, and the one that has ended it.
+    signals: tuple[str, ...]
+    signal: str
+    # When the wait times out.
+    deadline: datetime | None
+    # For a FAILED wait, the spawns with failed children that no earlier wait has reported.
+    failed_spawns: tuple[int, ...]
+
+
+def journal_entry_value(entry: child_pb2.JournalEntry) -> JournalEntry:
+    value = value_or_bytes(entry.value, entry.encoding)
+    return from_message(
+        JournalEntry, entry, value=value, error=entry.error.message, error_class=entry.error.error_class
+    )
+
+
+keep_released_path(__name__)

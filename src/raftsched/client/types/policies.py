@@ -1,0 +1,106 @@
+"""A job's policies: retries, overlap, job keys, catch-up, jitter, dependency rules and retention."""
+
+from contextlib import suppress
+from datetime import timedelta
+from typing import TYPE_CHECKING, Literal
+
+from raftsched.client.enums.policies import Backoff as Backoff
+from raftsched.client.enums.policies import CatchUpPolicy as CatchUpPolicy
+from raftsched.client.enums.policies import DependencyRule as DependencyRule
+from raftsched.client.enums.policies import IfRunning as IfRunning
+from raftsched.client.enums.policies import IfWaiting as IfWaiting
+from raftsched.client.enums.policies import JitterMode as JitterMode
+from raftsched.client.enums.policies import OverlapPolicy as OverlapPolicy
+from raftsched.client.errors import InvalidField
+from raftsched.client.input_warnings import warn_about_retry_zeros
+from raftsched.client.messages.fields import as_duration
+from raftsched.client.messages.frozen import frozen
+from raftsched.common.moved import keep_released_path
+
+IfWaitingChoice = IfWaiting | Literal["replace", "keep"]
+IfRunningChoice = IfRunning | Literal["queue", "skip", "replace"]
+
+
+@frozen()
+class Retention:
+    """How long a job's finished executions and skipped occurrences are kept. History beyond either limit is removed.
+
+    Args:
+        max_age: The maximum time since an execution ended, 1 s to 10 years. Default: the cluster's setting, normally 30
+            days.
+        max_executions: The number of newest executions to keep, up to 100,000. Up to a quarter more may remain, because
+            the cluster recounts them only after their number has grown by that much. Default: the cluster's setting,
+            normally unlimited.
+    """
+
+    max_age: timedelta | None = None
+    max_executions: int = 0
+
+    if TYPE_CHECKING:
+
+        def __init__(self, max_age: timedelta | float | None = ..., max_executions: int = ...) -> None: ...
+
+    def __post_init__(self) -> None:
+        _read_seconds(self, "max_age")
+
+
+@frozen()
+class RetryPolicy:
+    """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
+
+    A 0 for `max_attempts` or `multiplier` selects the default, and issues an InputWarning.
+
+    Args:
+        max_attempts: The total number of attempts, 1 to 10,000. Default: 3.
+        initial_backoff: The delay before the second attempt. Default: 1 s.
+        max_backoff: The longest delay, up to 30 days. Default: 1 hour, or `initial_backoff` if that is longer.
+        multiplier: The growth factor of EXPONENTIAL backoff, 1 to 100. Default: 2.
+        jitter: The fraction of the delay that is randomized, 0 to 1. With 1, the delay is anywhere between zero and the
+            full backoff. Default: 0.
+        backoff: How the delay grows: EXPONENTIAL (the default), LINEAR or FIXED.
+        max_elapsed: No attempt starts later than this after the first attempt, up to 1 year. Default: no limit.
+        non_retryable_errors: Up to 32 exception classes that are not retried, including their subclasses. Write
+            "module.Class", or "ValueError" for a built-in class. Default: none.
+    """
+
+    max_attempts: int = 3
+    initial_backoff: timedelta = timedelta(seconds=1)
+    max_backoff: timedelta | None = None
+    multiplier: float = 2.0
+    jitter: float = 0.0
+    backoff: Backoff = Backoff.EXPONENTIAL
+    max_elapsed: timedelta | None = None
+    non_retryable_errors: tuple[str, ...] = ()
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            max_attempts: int = ...,
+            initial_backoff: timedelta | float = ...,
+            max_backoff: timedelta | float | None = ...,
+            multiplier: float = ...,
+            jitter: float = ...,
+            backoff: Backoff = ...,
+            max_elapsed: timedelta | float | None = ...,
+            non_retryable_errors: tuple[str, ...] = ...,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        _read_seconds(self, "initial_backoff", "max_backoff", "max_elapsed")
+        if not (self.max_attempts and self.multiplier):
+            warn_about_retry_zeros({"max_attempts": self.max_attempts, "multiplier": self.multiplier}, depth=2)
+
+
+def _read_seconds(policy: object, *fields: str) -> None:
+    """Converts fields given in seconds to timedeltas.
+
+    An invalid value stays as it is, so that the call that uses the policy can reject it with the field's full path.
+    """
+    for field in fields:
+        if isinstance(value := getattr(policy, field), int | float):
+            with suppress(InvalidField):
+                object.__setattr__(policy, field, as_duration(value, field))
+
+
+keep_released_path(__name__)

@@ -1,5 +1,0 @@
-"""The installed version."""
-
-from raftsched.installation import CLIENT, SERVER, version_of
-
-VERSION = version_of(SERVER) or version_of(CLIENT) or "unknown"
