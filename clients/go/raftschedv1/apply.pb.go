@@ -862,9 +862,12 @@ type ApplyRequest struct {
 	TakeOver bool `protobuf:"varint,9,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
 	// Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not
 	// change the resource, and reports UNCHANGED.
-	RequestId     *string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId *string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// Remembers `request_id` for the whole request, even if it changes nothing. A late repeat then cannot undo a later
+	// request, and may return no results. It costs one more log entry, and needs level 6. Since 0.6.0.
+	RememberRequest bool `protobuf:"varint,11,opt,name=remember_request,json=rememberRequest,proto3" json:"remember_request,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApplyRequest) Reset() {
@@ -965,6 +968,13 @@ func (x *ApplyRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *ApplyRequest) GetRememberRequest() bool {
+	if x != nil {
+		return x.RememberRequest
+	}
+	return false
 }
 
 type ApplyResponse struct {
@@ -1448,7 +1458,7 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\v_request_id\"Z\n" +
 	"\x13EnsureLimitResponse\x12-\n" +
 	"\x06result\x18\x01 \x01(\v2\x15.raftsched.v1.EnsuredR\x06result\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x97\x03\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xc2\x03\n" +
 	"\fApplyRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12 \n" +
 	"\vapplication\x18\x02 \x01(\tR\vapplication\x12%\n" +
@@ -1461,7 +1471,8 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\ttake_over\x18\t \x01(\bR\btakeOver\x12\"\n" +
 	"\n" +
 	"request_id\x18\n" +
-	" \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	" \x01(\tH\x00R\trequestId\x88\x01\x01\x12)\n" +
+	"\x10remember_request\x18\v \x01(\bR\x0frememberRequestB\r\n" +
 	"\v_request_id\"V\n" +
 	"\rApplyResponse\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.raftsched.v1.EnsuredR\aresults\x12\x14\n" +

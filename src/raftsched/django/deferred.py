@@ -111,6 +111,12 @@ def waiting_send(request_id: str) -> Outgoing | None:
     return send.outgoing if send and send.state is _State.WAITING and isinstance(send.outgoing, Outgoing) else None
 
 
+def has_waiting_sends(transaction: Transaction) -> bool:
+    """Whether a send waits for the transaction's commit."""
+    batch = transaction.pending
+    return isinstance(batch, Batch) and any(send.state is _State.WAITING for send in reversed(batch._sends))
+
+
 class Batch:
     """The sends and steps of one transaction. Implements the Pending protocol of `transactions.py`.
 

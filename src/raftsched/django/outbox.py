@@ -9,8 +9,8 @@ from django.db.models.functions import Coalesce, Length
 from raftsched.django.application import app
 from raftsched.django.models import OutboxRow
 from raftsched.django.settings import settings
+from raftsched.outbox import schedule_rows, signal_rows
 from raftsched.outbox.relay import Relay
-from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
 from raftsched.outbox.table import Claimed, SetAside, ids_that_fit
 
 
@@ -42,9 +42,12 @@ def use_autocommit(database: str | None = None) -> None:
 
 
 def due_at(time_ms: int) -> Case:
-    """Returns the value of `due_ms` for a row that is due at this time. A signal's has an offset."""
-    of_signal = When(request_id__startswith=REQUEST_ID_PREFIX, then=Value(time_ms + DUE_OFFSET_MS))
-    return Case(of_signal, default=Value(time_ms), output_field=BigIntegerField())
+    """Returns the value of `due_ms` for a row that is due at this time. A signal's and a schedule's have an offset."""
+    offsets = (
+        When(request_id__startswith=rows.REQUEST_ID_PREFIX, then=Value(time_ms + rows.DUE_OFFSET_MS))
+        for rows in (signal_rows, schedule_rows)
+    )
+    return Case(*offsets, default=Value(time_ms), output_field=BigIntegerField())
 
 
 def _claimed(query: QuerySet[OutboxRow]) -> list[Claimed]:

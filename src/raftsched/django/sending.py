@@ -15,7 +15,7 @@ from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.django.application import app
-from raftsched.django.deferred import defer, waiting_send
+from raftsched.django.deferred import defer, has_waiting_sends, waiting_send
 from raftsched.django.models import OutboxRow
 from raftsched.django.outbox import all_rows
 from raftsched.django.settings import settings
@@ -27,6 +27,7 @@ from raftsched.django.transactions import (
     untracked_transaction,
 )
 from raftsched.outbox.cancel_rows import cancel_row
+from raftsched.outbox.schedule_rows import check_change, schedule_row
 from raftsched.outbox.signal_rows import check_signal, signal_row
 from raftsched.outbox.table import check_payload, new_rows
 
@@ -74,15 +75,6 @@ class TransactionSender:
 
     async def adefer_cancel(self, cancel: OutgoingCancel) -> bool:
         return await _atake(cancel)
-
-    def defers_schedules(self) -> bool:
-        used = callers_connections()
-        return bool(
-            open_transactions(used) or untracked_transaction(used) or any(disconnected_without_autocommit(used))
-        )
-
-    async def adefers_schedules(self) -> bool:
-        return bool(open_transactions(callers_connections())) or await sync_to_async(self.defers_schedules)()
 
     def defer_schedule(self, change: OutgoingSchedule) -> bool:
         return _take(change)
@@ -134,9 +126,11 @@ def _take(outgoing: Deliverable) -> bool:
     if not settings().outbox or (has_job_id and not transactions and not any(disconnected_without_autocommit(used))):
         return _defer(outgoing, transactions)
     # A row that is written now commits or rolls back only with the caller's own connection to the outbox's database. So
-    # the send is deferred instead if any other transaction is open.
+    # the send is deferred instead if any other transaction is open. It must not overtake deferred sends either.
     own = connections[settings().outbox_database]
-    is_enough = all(one.connection is own and one.pid == os.getpid() for one in transactions)
+    is_enough = all(
+        one.connection is own and one.pid == os.getpid() and not has_waiting_sends(one) for one in transactions
+    )
     if is_enough or not _defer(outgoing, transactions):
         all_rows().bulk_create(OutboxRow(**columns) for columns in _rows(outgoing))
     return True
@@ -148,10 +142,7 @@ def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
     if isinstance(outgoing, OutgoingCancel):
         return [cancel_row(outgoing)]
     if isinstance(outgoing, OutgoingSchedule):
-        raise CannotCallHere(
-            f"the outbox cannot carry a change of the schedule {outgoing.job_name}: send a task that makes the change,"
-            f" or make it in transaction.on_commit(). {_SEND_AT_ONCE}"
-        )
+        return [schedule_row(outgoing)]
     return new_rows(outgoing.specs, app.namespace, outgoing.request_id)
 
 
@@ -166,6 +157,8 @@ def _defer(outgoing: Deliverable, transactions: Sequence[Transaction]) -> bool:
         return defer(outgoing, _rows(outgoing), transactions)
     if isinstance(outgoing, OutgoingSignal):
         check_signal(outgoing)
+    elif isinstance(outgoing, OutgoingSchedule):
+        check_change(outgoing)
     elif isinstance(outgoing, Outgoing):
         for spec in outgoing.specs:
             check_payload(spec)

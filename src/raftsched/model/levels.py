@@ -184,6 +184,8 @@ AT_MOST_ONCE = 6  # A job can ask that each attempt starts at most once, and a s
 FIFO_JOBS = 6  # Jobs can ask to start in the order in which they came due, across handlers.
 KEY_VALUES = 6  # Dedup keys have versions and large or final values, can be deleted, and can join sets.
 START_CLAIMS = 6  # A worker can claim starts on its stream, give its runs a grace time, and cancel by a report.
+REMEMBERED_APPLIES = 6  # An apply's request id can be stored although the apply has changed nothing.
+TICKS_OUTLAST_PRUNES = 6  # A job does not repeat a tick that a pruned job of its name has fired early.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 

@@ -16,6 +16,10 @@ relay first sends the earlier rows of its keys, even if another relay has claime
 earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job, and
 after the earlier signals to that job, because `wait_any` returns the one that came first. A cancel by key counts
 as a row with that key.
+
+The changes of a named schedule are ordered like the rows of a job key. Each replaces the whole schedule, so it also
+deletes the earlier changes that are set aside, whose retry would undo it. A change needs no `memory`: no later change
+is sent while its row waits, so a repeat undoes nothing.
 """
 
 import asyncio
@@ -48,8 +52,10 @@ from raftsched.client.internal.stored_jobs import create_each, stored_key, store
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.cancels import deliver_deferred
+from raftsched.client.tasks.named_schedules import deliver_change
 from raftsched.outbox import time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
+from raftsched.outbox.schedule_rows import is_schedule, request_of, schedule_key
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
@@ -66,7 +72,9 @@ _WARNING_INTERVAL_MS = 10_000
 # These errors concern the cluster or the relay's client. Any other row would get them too, so the relay pauses.
 _OUTAGES = (Unavailable, DisksNearlyFull, Unauthenticated, ClientClosed, ForkedWhileOpen, CannotCallHere)
 # Errors with these reasons may concern a single row, but do not mean that its job is invalid. The row keeps waiting.
-_RETRIED_REASONS = frozenset({"PERMISSION_DENIED", "INTERNAL", "UNKNOWN", "STORE_CORRUPT", "IMPOSSIBLE_STATE"})
+_RETRIED_REASONS = frozenset(
+    {"PERMISSION_DENIED", "ETAG_MISMATCH", "INTERNAL", "UNKNOWN", "STORE_CORRUPT", "IMPOSSIBLE_STATE"}
+)
 _IN_DOUBT = (
     "A relay took this row so long ago that the cluster may have forgotten its request id. Retry the row if its job"
     " does not exist, and discard the row if it does."
@@ -75,6 +83,7 @@ _CANCEL_IN_DOUBT = (
     "A relay took this cancel so long ago that the cluster may have forgotten its request id. Retry the row only if the"
     " key's present jobs are to be cancelled."
 )
+_REPLACED = "row %d of the outbox is deleted, because row %d changes the same schedule; it was set aside with: %s"
 
 
 class _Round(NamedTuple):
@@ -290,15 +299,37 @@ class Relay:
     def _send_in_order(
         self, rows: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]
     ) -> Iterator[_Round]:
-        for are_cancels, group in itertools.groupby(rows, is_cancel):
+        for are_cancels, group in itertools.groupby(itertools.filterfalse(is_schedule, rows), is_cancel):
             if are_cancels:
                 yield from (self._send_cancel(row, blocked) for row in group)
             else:
                 waves = key_waves([*group], lambda row: stored_message(row.job))
                 yield from (self._send_wave(wave, blocked) for wave in waves)
+        yield from self._send_schedules([*filter(is_schedule, rows)], blocked)
+
+    def _send_schedules(
+        self, rows: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]
+    ) -> Iterator[_Round]:
+        # Reading these rows scans the table, so they are read again only after a change has been set aside.
+        set_aside: Sequence[SetAside] | None = None
+        for row in rows:
+            key = schedule_key(row)
+            set_aside = self._table.rows_set_aside() if set_aside is None else set_aside
+            for earlier in set_aside:
+                if earlier.id < row.id and schedule_key(earlier) == key and self._table.discard(earlier.id):
+                    logger.warning(_REPLACED, earlier.id, row.id, earlier.error)
+            if (error := blocked.get(key)) is None:
+                try:
+                    self._client._run(deliver_change(request_of(row), self._client._client))
+                except RaftschedError as refusal:
+                    error = refusal
+            done = self._settle([row], {row: error} if error else {}, blocked)
+            if not (done.registered or done.error):
+                set_aside = None
+            yield done
 
     def _send_cancel(self, row: Claimed, blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
-        if (key := key_of(row)) and row.first_claimed_ms < now_ms() - self._memory_ms:
+        if (key := _order_key(row)) and row.first_claimed_ms < now_ms() - self._memory_ms:
             self._set_aside(row, _CANCEL_IN_DOUBT)
             return _Round(0, None)
         if (error := blocked.get(key)) is None:
@@ -314,12 +345,12 @@ class Relay:
         Rows are first claimed in the order of their ids. An earlier row that was never claimed has therefore become due
         after the claimed rows, and does not count.
         """
-        last_ids = {key: row.id for row in claimed if (key := key_of(row))}
+        last_ids = {key: row.id for row in claimed if (key := _order_key(row))}
         if not last_ids:
             return
         own_ids, handlers = {row.id for row in claimed}, {handler for _, handler, _ in last_ids}
         for row in self._claimed_before(max(last_ids.values()), handlers):
-            if row.id not in own_ids and (key := key_of(row)) and row.id < last_ids.get(key, 0):
+            if row.id not in own_ids and (key := _order_key(row)) and row.id < last_ids.get(key, 0):
                 yield row
 
     def _claimed_before(self, before_id: int, handlers: set[str]) -> Iterator[Claimed]:
@@ -355,11 +386,11 @@ class Relay:
             if isinstance(error, _OUTAGES):
                 outage = error
             elif error.reason in _RETRIED_REASONS or (
-                isinstance(error, NodeTooOld) and (is_signal(row) or error.field == "payload")
+                isinstance(error, NodeTooOld) and (is_signal(row) or is_schedule(row) or error.field == "payload")
             ):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
-                if key := key_of(row):
+                if key := _order_key(row):
                     blocked[key] = error
             else:
                 self._set_aside(row, _error_text(error))
@@ -433,8 +464,15 @@ class Relay:
 
     def _set_aside(self, row: Claimed, error: str) -> None:
         self._table.set_aside(row, error)
-        content = "signal" if is_signal(row) else "cancel" if is_cancel(row) else "job"
+        content = (
+            "signal" if is_signal(row) else "cancel" if is_cancel(row) else "schedule" if is_schedule(row) else "job"
+        )
         logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
+
+
+def _order_key(row: Claimed) -> ScopedKey | None:
+    """Returns the value that the row shares with the rows that it must not overtake, or None."""
+    return schedule_key(row) if is_schedule(row) else key_of(row)
 
 
 def _error_text(error: RaftschedError) -> str:

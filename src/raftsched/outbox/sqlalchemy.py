@@ -15,18 +15,30 @@ from sqlalchemy.orm import Session, scoped_session
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.sync import SyncClient
+from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
+from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX, schedule_row
 from raftsched.outbox.sqlalchemy_checks import check_transaction
-from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME, Claimed, SetAside, ids_that_fit, new_rows
+from raftsched.outbox.table import (
+    CLAIM_LENGTH,
+    HANDLER_LENGTH,
+    TABLE_NAME,
+    Claimed,
+    SetAside,
+    ids_that_fit,
+    new_rows,
+    row_request_id,
+)
 
 if TYPE_CHECKING:
     # This part of SQLAlchemy needs greenlet, which blocking applications may lack.
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
 
 T = TypeVar("T")
+Addable = JobSpec | TaskCall[Any] | OutgoingSchedule
 
 # This length makes MySQL use a MEDIUMBLOB. Its plain BLOB is smaller than the largest payload.
 _JOB_BYTES = 2**24 - 1
@@ -57,10 +69,12 @@ class Outbox:
     def add(
         self,
         session: Session | scoped_session[Any] | sql.Connection,
-        *jobs: JobSpec | TaskCall[Any],
+        *jobs: Addable,
         request_id: str | None = None,
     ) -> None:
         """Writes the jobs in the session's transaction.
+
+        It also takes the results of `NamedSchedule.prepare` and `Task.prepare_unschedule`.
 
         With a `request_id`, a transaction that the application repeats creates no duplicate job. Raises InvalidField
         for an invalid job, and for a session in which the job could outlive a rollback, such as one in autocommit mode.
@@ -71,7 +85,7 @@ class Outbox:
             self._insert(session, rows)
 
     async def aadd(
-        self, session: "AsyncSession | AsyncConnection", *jobs: JobSpec | TaskCall[Any], request_id: str | None = None
+        self, session: "AsyncSession | AsyncConnection", *jobs: Addable, request_id: str | None = None
     ) -> None:
         """Like `add`, for an asynchronous session."""
         if isinstance(session, Session | scoped_session | sql.Connection):
@@ -112,9 +126,15 @@ class Outbox:
         check_transaction(session if isinstance(session, sql.Connection) else session.connection({"clause": insert}))
         session.execute(insert, rows)
 
-    def _rows(self, jobs: Sequence[JobSpec | TaskCall[Any]], request_id: str | None) -> list[dict[str, Any]]:
-        specs = [job.spec if isinstance(job, TaskCall) else job for job in jobs]
-        return new_rows(specs, self._namespace, request_id)
+    def _rows(self, jobs: Sequence[Addable], request_id: str | None) -> list[dict[str, Any]]:
+        changes = [job for job in jobs if isinstance(job, OutgoingSchedule)]
+        specs = [
+            job.spec if isinstance(job, TaskCall) else job for job in jobs if not isinstance(job, OutgoingSchedule)
+        ]
+        rows = new_rows(specs, self._namespace, request_id)
+        for position, change in enumerate(changes):
+            rows.append(schedule_row(change, request_id and row_request_id(request_id, position, len(changes))))
+        return rows
 
 
 def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connection) -> T:
@@ -162,7 +182,7 @@ class _Rows:
     def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
         row = self._columns
         due = sql.select(row.id).where(
-            row.due_ms <= now_ms, row.error.is_not(None) if has_error else row.error.is_(None)
+            row.due_ms <= self._due_at(now_ms), row.error.is_not(None) if has_error else row.error.is_(None)
         )
         return self._sizes(due.order_by(row.due_ms if has_error else row.id).limit(limit))
 
@@ -174,8 +194,8 @@ class _Rows:
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         row = self._columns
         first_ms = sql.func.coalesce(row.first_claimed_ms, now_ms)
-        claim = self._table.update().values(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
-        self._write(claim.where(row.id.in_(ids), row.due_ms <= now_ms))
+        claim = self._table.update().values(claim=claim_id, due_ms=self._due_at(until_ms), first_claimed_ms=first_ms)
+        self._write(claim.where(row.id.in_(ids), row.due_ms <= self._due_at(now_ms)))
         claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == claim_id)
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
 
@@ -209,7 +229,7 @@ class _Rows:
         return [SetAside(*found) for found in self._read(rows)]
 
     def retry(self, row_id: int) -> bool:
-        renew = self._table.update().values(due_ms=0, claim=None, first_claimed_ms=None)
+        renew = self._table.update().values(due_ms=self._due_at(0), claim=None, first_claimed_ms=None)
         return bool(self._write(renew.where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
 
     def discard(self, row_id: int) -> bool:
@@ -220,6 +240,11 @@ class _Rows:
 
     def rest(self) -> None:
         """Does nothing, because the engine's pool manages the connections."""
+
+    def _due_at(self, time_ms: int) -> sql.ColumnElement[int]:
+        """Returns the value of `due_ms` for a row that is due at this time. A schedule's has an offset."""
+        plain, offset = (sql.literal(due_ms, sql.BigInteger()) for due_ms in (time_ms, time_ms + DUE_OFFSET_MS))
+        return sql.case((self._columns.request_id.like(f"{REQUEST_ID_PREFIX}%"), offset), else_=plain)
 
     def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
         ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]

@@ -9,7 +9,7 @@ share a table, so the columns and the format of `job` never change their meaning
 | id | ascending in the order of insertion |
 | request_id | the idempotency key under which any relay registers the job |
 | handler | the job's handler, for display |
-| job | the serialized job, a signal (signal_rows.py) or a cancel (cancel_rows.py) |
+| job | the serialized job; or see signal_rows.py, cancel_rows.py and schedule_rows.py |
 | written_ms | the time of insertion |
 | due_ms | no relay claims the row before this time; NULL while the row is set aside |
 | claim | the random id of the latest claim |

@@ -157,7 +157,7 @@ class EnsureLimitResponse(_message.Message):
     def __init__(self, result: _Optional[_Union[Ensured, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ApplyRequest(_message.Message):
-    __slots__ = ("namespace", "application", "jobs", "workflows", "calendars", "limits", "dry_run", "prune", "take_over", "request_id")
+    __slots__ = ("namespace", "application", "jobs", "workflows", "calendars", "limits", "dry_run", "prune", "take_over", "request_id", "remember_request")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     APPLICATION_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
@@ -168,6 +168,7 @@ class ApplyRequest(_message.Message):
     PRUNE_FIELD_NUMBER: _ClassVar[int]
     TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    REMEMBER_REQUEST_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     application: str
     jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.Job]
@@ -178,7 +179,8 @@ class ApplyRequest(_message.Message):
     prune: bool
     take_over: bool
     request_id: str
-    def __init__(self, namespace: _Optional[str] = ..., application: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., workflows: _Optional[_Iterable[_Union[WorkflowDefinition, _Mapping]]] = ..., calendars: _Optional[_Iterable[_Union[_calendar_pb2.Calendar, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[_limit_pb2.Limit, _Mapping]]] = ..., dry_run: bool = ..., prune: bool = ..., take_over: bool = ..., request_id: _Optional[str] = ...) -> None: ...
+    remember_request: bool
+    def __init__(self, namespace: _Optional[str] = ..., application: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., workflows: _Optional[_Iterable[_Union[WorkflowDefinition, _Mapping]]] = ..., calendars: _Optional[_Iterable[_Union[_calendar_pb2.Calendar, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[_limit_pb2.Limit, _Mapping]]] = ..., dry_run: bool = ..., prune: bool = ..., take_over: bool = ..., request_id: _Optional[str] = ..., remember_request: bool = ...) -> None: ...
 
 class ApplyResponse(_message.Message):
     __slots__ = ("results", "index")

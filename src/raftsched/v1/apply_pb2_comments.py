@@ -45,6 +45,7 @@ COMMENTS = {
     'raftsched.v1.ApplyRequest.prune': 'Removes the resources that the application owns and the request omits. Jobs and workflows finish the runs that they have begun, and are then cancelled. Calendars and limits are deleted.',
     'raftsched.v1.ApplyRequest.take_over': 'Takes over resources that other applications own, instead of failing with OWNED_BY_OTHER.',
     'raftsched.v1.ApplyRequest.request_id': 'Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not change the resource, and reports UNCHANGED.',
+    'raftsched.v1.ApplyRequest.remember_request': 'Remembers `request_id` for the whole request, even if it changes nothing. A late repeat then cannot undo a later request, and may return no results. It costs one more log entry, and needs level 6. Since 0.6.0.',
     'raftsched.v1.ApplyResponse.results': 'Calendars, limits, jobs and workflows in the order of the request, then the pruned resources.',
     'raftsched.v1.TaskSet': "The tasks of one version of an application's code.",
     'raftsched.v1.TaskSet.application': 'Empty, or up to 57 characters of [a-z0-9._-].',

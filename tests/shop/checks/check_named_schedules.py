@@ -7,8 +7,8 @@ from asgiref.sync import async_to_sync
 from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 
-from raftsched.client import CannotCallHere, InvalidField
-from raftsched.django import app
+from raftsched.client import InvalidField
+from raftsched.django import app, outbox
 from raftsched.testing import LocalCluster
 from tests.shop.checks.check_signals import rolled_back
 
@@ -48,10 +48,18 @@ class NamedSchedules(TransactionTestCase):
         assert digests == [0, 2]
 
     @override_settings(RAFTSCHED={"OUTBOX": True})
-    def test_the_outbox_refuses_a_change_until_the_commit(self):
+    def test_the_outbox_carries_the_committed_changes_in_their_order(self):
         with transaction.atomic():
-            with pytest.raises(CannotCallHere, match="outbox"):
-                self.hourly.schedule(1)
-            transaction.on_commit(lambda: self.hourly.schedule(2))
+            self.hourly.schedule(1)
+            async_to_sync(digest.aunschedule)("ada")
+            self.hourly.schedule(2)
+            with rolled_back():
+                self.hourly.schedule(3)
+            digest.recurring("bob", every=HOUR).schedule(4)
+        with rolled_back():
+            digest.unschedule("ada")
+        digest.unschedule("bob")
+        assert not self.cluster.jobs(digest)
+        assert outbox.relay().hand_over() == 5
         self.cluster.advance(HOUR)
         assert digests == [2]

@@ -28,6 +28,10 @@ class DjangosTable(RelayContract, TransactionTestCase):
     def write(self, *specs, request_id=None):
         app.sender.send(Outgoing(specs, request_id or uuid.uuid4().hex, app))
 
+    def change(self, *changes):
+        for change in changes:
+            change.submit(app.sender)
+
     def relay(self, **timing) -> Relay:
         with self.settings(RAFTSCHED={"OUTBOX": True, "RELAY": timing}):
             return outbox.relay()

@@ -1,7 +1,7 @@
 """The tests that a relay must pass with every implementation of the table.
 
-A TestCase adds `app`, `write` and `relay`. Roles are enforced, and `relay` uses the client of `app`, which is an
-editor. The outbox's clock is frozen.
+A TestCase adds `app`, `write`, `change` and `relay`. Roles are enforced, and `relay` uses the client of `app`,
+which is an editor. The outbox's clock is frozen.
 """
 
 import contextlib
@@ -22,12 +22,19 @@ from raftsched.client import (
     SyncClient,
     Worker,
 )
+from raftsched.model import levels
 from raftsched.outbox import Backlog, table
 from raftsched.outbox.relay import ROUND_ROWS
 from tests.shop.roles import ClusterWithRoles
 from tests.waiting import until
 
 EMPTY = Backlog(0, None, 0)
+
+
+def _digest(user: int) -> None: ...
+
+
+DIGEST = Worker().task(name="digest")(_digest)
 
 
 class Killed(BaseException):
@@ -331,6 +338,82 @@ class RelayContract:
         assert self.payloads() == []
         self.write_edits("d")
         assert (self.relay().hand_over(), self.payloads(), relay.backlog()) == (4, [b"d"], EMPTY)
+
+    def digest(self, user=None, name="ada", using=None, **timing):
+        """Returns the change that gives a schedule this argument, or without one removes it."""
+        task = DIGEST.using(**using or {})
+        if user is None:
+            return task.prepare_unschedule(name)
+        return task.recurring(name, **timing or {"every": 3600}).prepare(user)
+
+    def schedules(self):
+        return {job.name: DIGEST.arguments(job.payload)["user"] for job in self.cluster.jobs() if job.next_run_time}
+
+    def test_the_last_change_of_each_schedule_wins(self):
+        self.change(self.digest(1), self.digest(2, "bob"), self.digest())
+        self.write(JobSpec("mail", key="digest@ada"))
+        self.change(self.digest(3), self.digest(4), self.digest(name="bob"))
+        assert self.relay().hand_over() == 7
+        assert self.schedules() == {"digest@ada": 4}
+
+    def test_a_slow_relay_does_not_undo_a_later_change_even_if_its_own_had_no_effect(self):
+        for first, second, wanted in ((None, 1, {"digest@ada": 1}), (1, None, {}), (2, 3, {"digest@ada": 3})):
+            self.change(self.digest(first))
+            slow = self.relay()
+            claimed = slow._claim()
+            self.change(self.digest(second))
+            assert self.relay().hand_over() == 2
+            assert slow._send(claimed) == (1, None)
+            assert (self.schedules(), slow.backlog()) == (wanted, EMPTY)
+
+    def test_the_changes_of_a_dead_relay_are_repeated_even_after_its_memory(self):
+        self.change(self.digest(1), self.digest(), self.digest(2))
+        self.die_before_deleting()
+        with self.after(8 * 86_400):
+            assert self.relay().hand_over() == 3
+        assert (self.schedules(), len(self.cluster.jobs())) == ({"digest@ada": 2}, 2)
+
+    def test_a_refused_change_stays_until_a_later_one_replaces_it(self):
+        refused = {"cron": "@daily", "calendars": ["missing"]}
+        self.change(self.digest(1, **refused), self.digest(2), self.digest(3, **refused), self.digest(4, "bob"))
+        with self.assertLogs("raftsched", "ERROR"):
+            assert self.relay().hand_over() == 2
+        (row,) = self.relay().set_aside()
+        self.relay().retry(row.id)
+        with self.assertLogs("raftsched", "ERROR"):
+            assert self.relay().hand_over() == 0
+        assert self.schedules() == {"digest@ada": 2, "digest@bob": 4}
+        self.change(self.digest())
+        with self.assertLogs("raftsched", "WARNING"):
+            assert self.relay().hand_over() == 1
+        assert (self.schedules(), self.relay().backlog()) == ({"digest@bob": 4}, EMPTY)
+
+    def test_a_denied_change_blocks_only_its_own_schedule(self):
+        self.change(self.digest(1, using={"queue": "letters"}), self.digest(), self.digest(2, "bob"))
+        with pytest.raises(PermissionDenied):
+            self.relay_for_queue("default").hand_over()
+        self.change(self.digest(3))
+        assert (self.relay().hand_over(), self.schedules()) == (3, {"digest@ada": 3, "digest@bob": 2})
+
+    def test_changes_wait_for_the_clusters_level(self):
+        self.change(self.digest(1), self.digest(2))
+        self.write(JobSpec("mail"))
+        too_high = {"REMEMBERED_APPLIES": levels.HIGHEST + 1, "RELEASE_OF_LEVEL": {levels.HIGHEST + 1: "9.0.0"}}
+        with mock.patch.multiple(levels, **too_high), pytest.raises(NodeTooOld):
+            self.relay().hand_over()
+        with later(minutes=1):
+            assert (self.relay().hand_over(), self.schedules()) == (2, {"digest@ada": 2})
+
+    def test_a_wrong_schedule_fails_at_once(self):
+        for field, wrong in (
+            ("cron", {"cron": "61 * * * *"}),
+            ("time_zone", {"cron": "H 8 * * *", "time_zone": "Mars"}),
+            ("every", {"every": 0.5}),
+            ("name", {"name": "a" * 200}),
+        ):
+            with pytest.raises(InvalidField, match=f"^{field}: "):
+                self.change(self.digest(1, **wrong))
+        assert self.relay().backlog() == EMPTY
 
     def test_wrong_input_fails_at_once(self):
         for field, attempt in (

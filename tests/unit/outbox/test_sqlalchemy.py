@@ -53,6 +53,14 @@ class WithSqlite(unittest.TestCase):
 
 class TestRelay(RelayContract, WithSqlite):
     app = app
+    change = WithSqlite.write
+
+    def test_a_repeated_transaction_with_a_request_id_does_not_undo_a_later_change(self):
+        first = self.digest(), JobSpec("mail"), self.digest(1)
+        self.write(*first, request_id="order-1")
+        self.write(self.digest(2))
+        self.write(*first, request_id="order-1")
+        assert (self.relay().hand_over(), self.schedules()) == (7, {"digest@ada": 2})
 
     def relay(self, **timing):
         return outbox.relay(self.engine, app.client, **timing)

@@ -18,11 +18,14 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.api.workflows.lifecycle import wait_for_operations
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
 from raftsched.state.commands.ensure import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store import keys
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -56,6 +59,8 @@ class Rollout:
         self._listed: set[str] = set()
         self._pruned: set[int] = set()
         self._removed: dict[str, Upstream] = {}
+        # The record of the whole request, if it has `remember_request`. The first planning sets it.
+        self._once: command_pb2.Once | None = None
 
     async def run(self) -> list[apply_pb2.Ensured]:
         """Plans the request and, unless it is a dry run, applies it. Returns the result for each resource."""
@@ -74,12 +79,21 @@ class Rollout:
             is_stale |= any(plan.is_draft for _, plan in batch)
             has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
             is_contended |= await self._apply_batch(await self._plan_again(batch) if is_stale else batch)
+        if self._once is not None:
+            # Suppressing no jobs changes nothing, so this command only stores the request id.
+            remember = command_pb2.Command(suppress_jobs=command_pb2.SuppressJobs(), once=self._once)
+            await self._gate.submit(remember, self._context)
         return list(self._results.values())
 
     def _plan_all(self, ctx: PlanContext) -> tuple[list[Planned], list[int]]:
         """Returns the plans that write, in stage order, and the ids of the dependent jobs to suppress during the
         rollout.
         """
+        if self._request.remember_request:
+            levels.require(levels.REMEMBERED_APPLIES, ctx.level, field="remember_request")
+            self._once = _once_of(self._request)
+        if self._is_repeat(ctx):
+            return [], []
         planned = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda one: one[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
@@ -91,6 +105,10 @@ class Rollout:
         return planned, [
             keys.unpack_id(packed_job) for packed_job, _ in ctx.view.get_many(ctx.view.tables.waits, packed_jobs)
         ]
+
+    def _is_repeat(self, ctx: PlanContext) -> bool:
+        """Whether another copy of a request with `remember_request` has been completed."""
+        return self._once is not None and was_applied(ctx.view, self._once)
 
     async def _suppress_downstreams(self, planned: list[Planned], downstreams: list[int]) -> None:
         """Suppresses the dependent jobs that this request will retire, so that only upstream successes can start them.
@@ -144,6 +162,9 @@ class Rollout:
         await self._gate.wait_readable(job_pb2.ReadOptions(), self._context)
 
         def plan(ctx: PlanContext) -> list[Planned]:
+            if self._is_repeat(ctx):
+                self._results.clear()
+                return []
             ctx.listed, ctx.pruned, ctx.planned = self._listed, self._pruned, dict(self._removed)
             return self._record_results([(one, one.plan(ctx)) for one, _ in planned])
 
@@ -170,6 +191,12 @@ class Rollout:
         # Planning threads compete with the core thread for the GIL. Twenty of them at once would starve it.
         async with self._planners:
             return await run_until_abandoned(run)
+
+
+def _once_of(request: apply_pb2.ApplyRequest) -> command_pb2.Once:
+    fingerprint = keys.digest_key((canonical_bytes(request),))[:FINGERPRINT_BYTES]
+    about = f"apply/{request.namespace}/{request.application}"
+    return command_pb2.Once(about=about, key=request.request_id, fingerprint=fingerprint)
 
 
 def _batches(planned: list[Planned]) -> Iterator[list[Planned]]:

@@ -44,7 +44,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             validate.check_queue(request.application, "application")
         elif request.prune or request.take_over:
             raise InvalidField("empty; only an application can prune or take over resources", field="application")
-        if request.HasField("request_id"):
+        if request.HasField("request_id") or request.remember_request:
             validate.check_request_id(request.request_id)
         await require_level(levels.APPLY, self._gate, context)
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()

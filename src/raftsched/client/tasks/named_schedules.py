@@ -6,12 +6,12 @@ touch these jobs, because they manage only the applications whose names begin wi
 """
 
 import hashlib
-import logging
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Generic, ParamSpec, Protocol, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import CannotCallHere, InvalidField, Overloaded, Unavailable
+from raftsched.client.errors import CannotCallHere, InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.tasks.body import Body
@@ -22,19 +22,12 @@ from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")
 
-logger = logging.getLogger(__name__)
-
-# The limit of the cluster. It is checked here too, because an unschedule sends only a hash of the name.
-_JOB_NAME_MAX_LENGTH = 200
-_UNCHECKED = "the schedule %s waits for the commit, and could not be checked: %s"
-
 
 def job_name_of(task: str, name: str) -> str:
     """Returns the name of a schedule's job. No task's name contains "@", so two tasks never share a job."""
     require(name, str, "name")
-    most = _JOB_NAME_MAX_LENGTH - len(task) - 1
-    if not (0 < len(name) <= most and name.isprintable()):
-        raise InvalidField(f"must be 1–{most} printable characters for the task {task}", field="name")
+    if not (name and name.isprintable()):
+        raise InvalidField("must be one or more printable characters", field="name")
     return f"{task}@{name}"
 
 
@@ -68,34 +61,39 @@ class NamedSchedule(Generic[P]):
         arguments, and a paused schedule stays paused. Arguments, errors and the timeout are those of `Task.send`.
 
         With `using(request_id=...)`, the repeat of a call that has changed the schedule does not undo later calls. A
-        call that changes nothing is not remembered.
+        call that changes nothing is remembered only if it goes through an outbox.
 
-        In a Django transaction, the cluster checks the schedule now, and the change waits for the commit. Raises
-        CannotCallHere if it would have to go through an outbox, or through an application's own Sender.
+        In Django, the change waits for the commit or goes through the outbox, like a send. An application's own Sender
+        cannot carry it, so that raises CannotCallHere.
         """
-        self._change(args, kwargs).submit(self._sender)
+        self.prepare(*args, **kwargs).submit(self._sender)
 
     async def aschedule(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """The awaitable form of `schedule`, for any event loop."""
-        await self._change(args, kwargs).asubmit(self._sender)
+        await self.prepare(*args, **kwargs).asubmit(self._sender)
 
-    def _change(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> "OutgoingSchedule":
-        payload = self._body.codec.encode_arguments(args, kwargs)
-        spec = JobSpec(
-            self._body.name, name=self.job_name, payload=payload, content_type="application/json", **self._settings
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "OutgoingSchedule":
+        """Checks and encodes a call of `schedule` for SQLAlchemy's `Outbox.add`. Raises InvalidField."""
+        handler, payload = self._body.name, self._body.codec.encode_arguments(args, kwargs)
+        spec = JobSpec(handler, name=self.job_name, payload=payload, content_type="application/json", **self._settings)
+        return OutgoingSchedule(
+            self._origin, handler, self.job_name, self._origin._with_time_zone(spec), self._request_id
         )
-        return OutgoingSchedule(self._origin, self.job_name, self._origin._with_time_zone(spec), self._request_id)
 
 
 class OutgoingSchedule:
-    """The change of a named schedule, as passed to a sender. Without a `spec`, it removes the schedule."""
+    """The change of a named schedule, as passed to a sender or an outbox. Without a `spec`, it removes the schedule."""
 
-    def __init__(self, origin: Origin, job_name: str, spec: JobSpec | None, request_id: str | None) -> None:
+    def __init__(
+        self, origin: Origin, handler: str, job_name: str, spec: JobSpec | None, request_id: str | None
+    ) -> None:
         self.origin = origin
+        self.handler = handler
         self.job_name = job_name
-        # Identifies the change while it waits for a commit. The cluster gets the id in `_request`.
+        self.spec = spec
+        # Identifies the change while it waits for a commit. The cluster gets the id in `request`.
         self.request_id = checked_request_id(None)
-        self._request = build(
+        self.request = build(
             apply_pb2.ApplyRequest,
             namespace=origin.namespace,
             application=f"schedule.{hashlib.sha256(job_name.encode()).hexdigest()[:32]}",
@@ -103,34 +101,19 @@ class OutgoingSchedule:
             request_id=request_id,
         )
         if spec is not None:
-            self._request.jobs.append(convert.job_message(spec, origin.namespace))
+            self.request.jobs.append(convert.job_message(spec, origin.namespace))
 
     def submit(self, sender: Sender | None) -> None:
         """Defers or delivers the change. None stands for the application's sender."""
-        if (deferring := self._deferring(sender)) and deferring.defers_schedules():
-            try:
-                if self._request.jobs:
-                    self.origin._send(self._check, part=ClientPart)
-            except (Unavailable, Overloaded) as error:
-                logger.warning(_UNCHECKED, self.job_name, error)
-            if deferring.defer_schedule(self):
-                return
-        self.deliver()
+        if not ((deferring := self._deferring(sender)) and deferring.defer_schedule(self)):
+            self.deliver()
 
     async def asubmit(self, sender: Sender | None) -> None:
-        """The awaitable form of `submit`."""
-        if (deferring := self._deferring(sender)) and await deferring.adefers_schedules():
-            try:
-                if self._request.jobs:
-                    await self.origin._asend(self._check, part=ClientPart)
-            except (Unavailable, Overloaded) as error:
-                logger.warning(_UNCHECKED, self.job_name, error)
-            if await deferring.adefer_schedule(self):
-                return
-        await self.origin._asend(self._apply, part=ClientPart)
+        if not ((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self)):
+            await self.origin._asend(partial(deliver_change, self.request), part=ClientPart)
 
     def deliver(self) -> None:
-        self.origin._send(self._apply, part=ClientPart)
+        self.origin._send(partial(deliver_change, self.request), part=ClientPart)
 
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
         """Returns the sender if it can defer the change. Refuses one that would hold back sends, but not schedules."""
@@ -144,19 +127,11 @@ class OutgoingSchedule:
             " after your commit, with task.using(sender=DirectSender())."
         )
 
-    async def _check(self, client: ClientPart) -> None:
-        """Has the cluster check the schedule while the application can still roll back."""
-        request = apply_pb2.ApplyRequest(dry_run=True)
-        request.MergeFrom(self._request)
-        await _call(client, request)
 
-    async def _apply(self, client: ClientPart) -> None:
-        if not self._request.request_id:
-            self._request.request_id = client._request_id(None, may_write_nothing=True)
-        await _call(client, self._request)
-
-
-async def _call(client: ClientPart, request: apply_pb2.ApplyRequest) -> None:
+async def deliver_change(request: apply_pb2.ApplyRequest, client: ClientPart) -> None:
+    """Makes the change. A request without an id gets one, which a retry then reuses."""
+    if not request.request_id:
+        request.request_id = client._request_id(None, may_write_nothing=True)
     try:
         await client._mutate(lambda stubs: stubs.apply.Apply, request)
     except InvalidField as error:
@@ -167,11 +142,6 @@ async def _call(client: ClientPart, request: apply_pb2.ApplyRequest) -> None:
 @runtime_checkable
 class ScheduleSender(Protocol):
     """A Sender that can defer changes of named schedules too."""
-
-    def defers_schedules(self) -> bool:
-        """Whether the caller is in a transaction."""
-
-    async def adefers_schedules(self) -> bool: ...
 
     def defer_schedule(self, change: OutgoingSchedule) -> bool:
         """Returns False if the caller must deliver the change now. Raises CannotCallHere like a send."""

@@ -190,16 +190,18 @@ class Task(Generic[P, R_co]):
     def unschedule(self, name: str) -> None:
         """Removes the named schedule, if it exists. A run that has begun finishes, and a waiting one is cancelled.
 
-        Request ids and transactions work as in `NamedSchedule.schedule`. Scheduling the name again creates a new job.
+        Request ids and transactions work as in `NamedSchedule.schedule`. Scheduling the name again creates a new job,
+        whose overlap policy counts a run of the old one.
         """
-        self._removal(name).submit(self._sender)
+        self.prepare_unschedule(name).submit(self._sender)
 
     async def aunschedule(self, name: str) -> None:
         """The awaitable form of `unschedule`."""
-        await self._removal(name).asubmit(self._sender)
+        await self.prepare_unschedule(name).asubmit(self._sender)
 
-    def _removal(self, name: str) -> OutgoingSchedule:
-        return OutgoingSchedule(self._origin, job_name_of(self.name, name), None, self._request_id)
+    def prepare_unschedule(self, name: str) -> OutgoingSchedule:
+        """Returns a call of `unschedule` for SQLAlchemy's `Outbox.add`, and sends nothing."""
+        return OutgoingSchedule(self._origin, self.name, job_name_of(self.name, name), None, self._request_id)
 
     def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to this task's job with that id or name; see `Client.signal`.

@@ -116,6 +116,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.at_most_once": NewField("0.6.0"),
     "raftsched.v1.Job.at_most_once_grace": NewField("0.6.0"),
     "raftsched.v1.Job.fifo": NewField("0.6.0"),
+    "raftsched.v1.ApplyRequest.remember_request": NewField("0.6.0"),
     "raftsched.v1.CancelExecutionRequest.abandon": NewField("0.6.0"),
     "raftsched.v1.ClaimRequest.starts_attempt": NewField("0.6.0"),
     "raftsched.v1.JobFilter.arguments": NewField("0.6.0"),

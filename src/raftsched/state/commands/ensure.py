@@ -23,11 +23,13 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Ensured
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
+from raftsched.store.jobs.names import current_job
 from raftsched.v1 import apply_pb2
 
 HOLD_MAX_JOBS = 1_000
@@ -152,14 +154,31 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 
     Each tick of a recurring schedule is run or skipped either by a predecessor or by a new job, never by both.
     """
+    early_ms = _early_tick_of_pruned(context, change.declaration)
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
     pause_new(context, change, created)
     ended = replacing.replace(context, change.declaration, created)
-    processed_ms = replacing.align_ended_schedules(context, ended)
+    processed_ms = max(replacing.align_ended_schedules(context, ended), early_ms)
     takers = {keys.unpack_id(packed_job) for one in ended for packed_job in one.takers}
     begin_after(context, change, created, processed_ms, but=takers)
     return created
+
+
+def _early_tick_of_pruned(context: ApplyContext, declared: command_pb2.Declaration) -> int:
+    """Returns the future tick that a pruned job with this name has processed early because of its jitter, or 0."""
+    if context.level < levels.TICKS_OUTLAST_PRUNES or declared.kind != apply_pb2.RESOURCE_KIND_JOB:
+        return 0
+    packed_job = current_job(context.writer, declared.namespace, declared.name)
+    if packed_job is None or retirement_flags.flag_of(context.writer, packed_job) != retirement_flags.PRUNED:
+        return 0
+    job_row = job_table.get(context.writer, packed_job)
+    if job_row is None or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        return 0
+    processed_ms = last_processed_ms(context, packed_job, job_row)
+    # After a rewind of the clock, the time can be further ahead than any jitter.
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms
+    return processed_ms if context.now_ms < processed_ms <= context.now_ms + early_ms else 0
 
 
 def begin_after(

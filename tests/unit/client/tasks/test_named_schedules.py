@@ -7,10 +7,23 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import CannotCallHere, InvalidField, JobState, Worker
+from raftsched.client import (
+    CannotCallHere,
+    InvalidField,
+    JitterMode,
+    Job,
+    JobState,
+    OverlapPolicy,
+    PermissionDenied,
+    Role,
+    Worker,
+    current_context,
+)
 from raftsched.testing import LocalCluster
+from tests.shop.roles import ClusterWithRoles
+from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks.collected import Collected
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, eventually
 
 HOUR = timedelta(hours=1)
 
@@ -117,12 +130,87 @@ def test_a_sender_that_cannot_defer_a_schedule_is_not_bypassed() -> None:
         digest.using(sender=Collected()).unschedule("a")
 
 
+def test_a_tick_that_jitter_has_fired_early_does_not_run_again_under_its_name(cluster: LocalCluster) -> None:
+    ticks: list[datetime] = []
+
+    def restart(name: str) -> None:
+        ticks.append(current_context().scheduled_for)
+        assert ticks.count(ticks[-1]) <= 4, "a schedule repeats its tick"
+        task.unschedule(name)
+        task.recurring(name, cron="@hourly", jitter=1200, jitter_mode=JitterMode.AROUND).schedule(name)
+
+    worker = Worker(namespace="early")
+    task = worker.task(name="restart")(restart)
+    cluster.add_worker(worker)
+    for name in "abcd":
+        task.recurring(name, cron="@hourly", jitter=1200, jitter_mode=JitterMode.AROUND).schedule(name)
+    ran = cluster.advance(3 * HOUR + HOUR / 4)
+    assert any(one.time.minute >= 40 for one in ran), "some runs are early"
+    assert sorted(tick.hour for tick in ticks) == [1] * 4 + [2] * 4 + [3] * 4
+
+
+@pytest.mark.usefixtures("cluster")
+def test_a_deployment_leaves_the_schedules_alone_until_they_are_scheduled_again() -> None:
+    digest.recurring("a", cron="@hourly").schedule(1)
+    digest.send(2)
+    newer = Worker(namespace="named", application="shop")
+
+    @newer.task(name="digest", priority=5, cron="@daily")
+    def changed(user: int = 0, language: str = "en") -> None: ...
+
+    without_task = Worker(namespace="named", application="shop")
+    without_task.task(name="other", cron="@daily")(lambda: None)
+    for deployed in (newer, without_task):
+        deployed.register_schedules()
+    (job,) = (one for one in app.client.list(handler="digest", recurring=True, state=JobState.SCHEDULED))
+    assert (job.name, job.priority) == ("digest@a", 3)
+    changed.recurring(job.name.partition("@")[2], cron=job.cron).schedule(**changed.arguments(job.payload))
+    after = app.client.get("digest@a")
+    assert (after.id, after.priority, after.next_run_time) == (job.id, 5, job.next_run_time)
+
+
+def test_the_role_application_changes_the_schedules_of_its_own_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
+    with ClusterWithRoles(app) as cluster:
+        app.token = cluster.client.create_token("shop", Role.APPLICATION, namespace="named", queues=["default"]).token
+        digest.recurring("a", every=HOUR).schedule(1)
+        digest.recurring("b", every=HOUR).schedule(2)
+        digest.unschedule("a")
+        monkeypatch.setattr(app, "namespace", "other")
+        with pytest.raises(PermissionDenied):
+            digest.unschedule("b")
+        app.token = cluster.tokens.admin
+        digest.unschedule("b")
+        assert [job.name for job in cluster.jobs() if job.state is JobState.SCHEDULED] == ["digest@b"]
+
+
 @pytest.mark.cluster
-def test_a_node_takes_the_changes_over_the_network(address: str) -> None:
-    remote = Worker([address], namespace="named", send_timeout=DEADLINE_S)
-    task = remote.task(name="remote")(lambda: None)
-    task.recurring("a", cron="@yearly").schedule()
-    asyncio.run(task.recurring("a", every=HOUR).aschedule())
-    assert remote.client.get("remote@a").every == HOUR
-    task.unschedule("a")
-    assert remote.client.get("remote@a").state is not JobState.SCHEDULED
+async def test_a_run_on_a_node_changes_restarts_and_removes_its_schedule(address: str) -> None:
+    remote = Worker([address], namespace="own-schedule", queues=["own-schedule"], send_timeout=DEADLINE_S)
+    ran: list[tuple[str, datetime]] = []
+
+    @remote.task(name="own", queue="own-schedule")
+    async def own(step: str) -> None:
+        ran.append((step, current_context().scheduled_for))
+        if step != "change":
+            await asyncio.gather(own.aunschedule("a"), own.aunschedule("a"))
+        if step != "remove":
+            following = "restart" if step == "change" else "remove"
+            await asyncio.gather(*(each_second.aschedule(following) for _ in range(4)))
+        if step == "restart":
+            await eventually(has_skipped, "the new job skips a tick, because this run is active")
+
+    async def has_skipped() -> bool:
+        return await asyncio.to_thread(lambda: any(remote.client.skipped("own@a")))
+
+    async def ended_jobs() -> list[Job]:
+        jobs = await asyncio.to_thread(lambda: [*remote.client.list(linearizable=True)])
+        return jobs if ran[2:] and all(job.state is JobState.CANCELLED for job in jobs) else []
+
+    each_second = own.recurring("a", cron="* * * * * *", overlap=OverlapPolicy.SKIP)
+    async with serving(remote):
+        await asyncio.gather(*(each_second.aschedule("change") for _ in range(4)))
+        jobs = await eventually(ended_jobs, "the last run removes the schedule")
+    assert [step for step, _ in ran] == ["change", "restart", "remove"]
+    assert ran[0][1] < ran[1][1] < ran[2][1]
+    states = [[(one.state, one.attempt) for one in remote.client.executions(job.id)] for job in jobs]
+    assert states == [[("SUCCEEDED", 1)] * 2, [("SUCCEEDED", 1)]]
