@@ -108,7 +108,8 @@ def _install_chart(chart: Path, directory: Path, version: str) -> None:
     with control_plane(directory) as kubernetes:
         done = kubernetes.helm("install", "jobs", chart)
         assert (done.returncode, done.stderr) == (0, ""), done.stderr
-        until(lambda: len(kubernetes.call(f"{CORE}/pods")["items"]) == 3, "the three nodes have pods")
+        pods_of_nodes = f"{CORE}/pods?labelSelector=apps.kubernetes.io/pod-index"
+        until(lambda: len(kubernetes.call(pods_of_nodes)["items"]) == 3, "the three nodes have pods")
 
 
 def _expect(last_line: str, output: str) -> None:
