@@ -36,15 +36,15 @@ async def import_object(project: uuid.UUID, kind: str, number: int) -> str:
 async def import_project() -> str:
     ctx = current_context()
     # The handler starts again after each wait. Without the step, each run would create another project.
-    project = await ctx.step_async("project", create_project)
+    project = await ctx.astep("project", create_project)
     imported = 0
     for kind in STAGES:
         calls = (import_object.prepare(project, kind, number) async for number in remote_objects(kind))
-        stage = await ctx.spawn_async(calls, key=kind)
+        stage = await ctx.aspawn(calls, key=kind)
         # A failed object raises ChildFailed here. A replay of this job then repeats only the failed objects.
-        await ctx.wait_async()
+        await ctx.await_()
         imported += len(stage)
-    reviewer = await ctx.wait_async(signal="approved")
+    reviewer = await ctx.await_(signal="approved")
     return f"{imported} objects, approved by {reviewer}"
 
 

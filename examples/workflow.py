@@ -19,7 +19,7 @@ def fetch(ctx: Context) -> list[int]:
 async def total(ctx: Context) -> dict[str, int]:
     totals = {}
     for upstream in ctx.upstreams:
-        orders = json.loads(await ctx.upstream_result(upstream.node))
+        orders = json.loads(await ctx.aget_upstream_result(upstream.node))
         totals[upstream.node] = sum(orders)
     return totals
 

@@ -68,7 +68,7 @@ class Scenario:
 
         @app.handler("sum")
         async def total(context: Context) -> int:
-            return sum([int(await context.upstream_result(step)) for step in "ab"])
+            return sum([int(await context.aget_upstream_result(step)) for step in "ab"])
 
         app.handler("echo", inline=True)(lambda _context, payload: payload)
         app.handler("odd")(lambda _context: object())

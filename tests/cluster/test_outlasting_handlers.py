@@ -52,7 +52,7 @@ async def test_running_handlers_are_neither_restarted_nor_failed(
     async def wait(context: Context, payload: bytes) -> bool:
         contexts.append(context)
         await gates[payload].wait()
-        return await context.claim_start_async() if payload == b"after" else True
+        return await context.aclaim_start() if payload == b"after" else True
 
     with Cluster(tmp_path, nodes=OUTAGES[outage][0], session_ttl_ms=ttl_ms).running() as cluster:
         addresses = list(cluster.addresses.values())

@@ -58,7 +58,7 @@ async def working(cluster: Cluster, runs: Counter[str], concurrency: int = 100) 
             return os.urandom(30_000).hex()
 
         for number in range(16):
-            await context.step_async(f"step {number}", step, number)
+            await context.astep(f"step {number}", step, number)
 
     @worker.handler("sends")
     async def sends(context: Context) -> None:

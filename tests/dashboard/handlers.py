@@ -57,13 +57,13 @@ async def import_stock(context: Context) -> dict[str, int]:
 async def fulfil(context: Context) -> None:
     """Has a child that succeeds, one that fails, and one that waits for a signal."""
     broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))
-    await context.spawn_async([JobSpec("warehouse.step"), broken, JobSpec("orders.approve")])
-    await context.wait_async()
+    await context.aspawn([JobSpec("warehouse.step"), broken, JobSpec("orders.approve")])
+    await context.await_()
 
 
 @app.handler("orders.approve")
 async def approve(context: Context) -> object:
-    return await context.wait_async(signal="approved", timeout=3600)
+    return await context.await_(signal="approved", timeout=3600)
 
 
 @app.handler("orders.checkout", strict=True)

@@ -71,6 +71,8 @@ class Context:
     An execution may run more than once. `idempotency_key` is the same for every attempt of the occurrence. The fencing
     token `token` grows with every lease, so an external store that remembers the highest token can reject writes from
     an outdated attempt.
+
+    A method that calls the cluster blocks. An async handler awaits its twin with the prefix `a`, such as `astep`.
     """
 
     # These are class-level defaults, so that `__init__`, which runs for every execution, need not set them.
@@ -186,7 +188,7 @@ class Context:
         calls = BlockingCalls(self._calls)
         return calls.wait(calls.ask(partial(KeyCalls.get_key, key=key, namespace=self.namespace)))
 
-    async def get_key_async(self, key: str) -> bytes | None:
+    async def aget_key(self, key: str) -> bytes | None:
         """The awaitable form of `get_key`."""
         return await self._calls.ask(partial(KeyCalls.get_key, key=key, namespace=self.namespace))
 
@@ -206,7 +208,7 @@ class Context:
         calls = BlockingCalls(self._calls)
         return calls.wait(self._claim_start(calls, key))
 
-    async def claim_start_async(self, key: str = "") -> bool:
+    async def aclaim_start(self, key: str = "") -> bool:
         """The awaitable form of `claim_start`."""
         return await self._claim_start(self._calls, key)
 
@@ -257,14 +259,14 @@ class Context:
         return calls.wait(self._family().spawn(calls, jobs, key))
 
     @overload
-    async def spawn_async(
+    async def aspawn(
         self, jobs: "Iterable[TaskCall[R]] | AsyncIterable[TaskCall[R]]", key: str = ""
     ) -> Children[R]: ...
     @overload
-    async def spawn_async(
+    async def aspawn(
         self, jobs: "Iterable[TaskCall[Any] | JobSpec] | AsyncIterable[TaskCall[Any] | JobSpec]", key: str = ""
     ) -> Children[Any]: ...
-    async def spawn_async(self, jobs: Iterable[Any] | AsyncIterable[Any], key: str = "") -> Children[Any]:
+    async def aspawn(self, jobs: Iterable[Any] | AsyncIterable[Any], key: str = "") -> Children[Any]:
         """The awaitable form of `spawn`, which also takes an asynchronous iterable."""
         return await self._family().spawn(self._calls, jobs, key)
 
@@ -297,7 +299,7 @@ class Context:
         calls = BlockingCalls(self._calls)
         return calls.wait(self._family().wait(calls, timeout, fail_fast, signal, allow_failures))
 
-    async def wait_async(
+    async def await_(
         self,
         *,
         timeout: timedelta | float | None = None,  # noqa: ASYNC109
@@ -305,7 +307,7 @@ class Context:
         signal: str | None = None,
         allow_failures: bool = False,
     ) -> Any:
-        """The awaitable form of `wait`."""
+        """The awaitable form of `wait`. Its name ends in an underscore, because `await` is a keyword."""
         return await self._family().wait(self._calls, timeout, fail_fast, signal, allow_failures)
 
     def wait_any(self, *signals: str, timeout: timedelta | float | None = None) -> tuple[str, Any]:
@@ -313,7 +315,7 @@ class Context:
         calls = BlockingCalls(self._calls)
         return calls.wait(self._family().wait_any(calls, timeout, signals))
 
-    async def wait_any_async(
+    async def await_any(
         self,
         *signals: str,
         timeout: timedelta | float | None = None,  # noqa: ASYNC109
@@ -332,7 +334,7 @@ class Context:
         calls = BlockingCalls(self._calls)
         return calls.wait(self._family().patched(calls, name))
 
-    async def patched_async(self, name: str) -> bool:
+    async def apatched(self, name: str) -> bool:
         """The awaitable form of `patched`."""
         return await self._family().patched(self._calls, name)
 
@@ -367,12 +369,12 @@ class Context:
         return cast(R, calls.wait(self._family().steps.call(calls, name, partial(function, *args, **kwargs))))
 
     @overload
-    async def step_async(
+    async def astep(
         self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> R: ...
     @overload
-    async def step_async(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
-    async def step_async(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    async def astep(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    async def astep(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """The awaitable form of `step`. The function may be async, and runs on the event loop in either case.
 
         If `asyncio.timeout` or `asyncio.wait_for` cancels the step, its error is remembered as a TimeoutError.
@@ -485,29 +487,29 @@ class Context:
             for found in self._block.upstreams(self._index)
         )
 
-    async def upstream_result(self, upstream: str | int) -> bytes:
+    def get_upstream_result(self, upstream: str | int) -> bytes:
         """Returns the result of an upstream's handler, as bytes; empty if the handler returned nothing.
 
         `upstream` is the step name in the workflow, or the upstream's job id. Raises KeyError if it is not in
         `upstreams`, NoResult if it did not succeed, and ResultRemoved if it was removed before this job was created.
         """
+        return self._calls.wait(self.aget_upstream_result(upstream))
+
+    async def aget_upstream_result(self, upstream: str | int) -> bytes:
+        """The awaitable form of `get_upstream_result`."""
         execution_id = self._upstream(upstream).execution_id
         return await self._calls.ask(partial(WorkflowCalls.get_result, execution_id=execution_id, linearizable=True))
 
-    def upstream_result_sync(self, upstream: str | int) -> bytes:
-        """The blocking form of `upstream_result`, for handlers in threads and processes."""
-        return self._calls.wait(self.upstream_result(upstream))
+    def get_upstream_value(self, upstream: str | int, kind: type = object) -> Any:
+        """Like `get_upstream_result`, but decodes the result as `Client.get_value` does."""
+        return self._calls.wait(self.aget_upstream_value(upstream, kind))
 
-    async def upstream_value(self, upstream: str | int, kind: type = object) -> Any:
-        """Like `upstream_result`, but decodes the result as `Client.get_value` does."""
+    async def aget_upstream_value(self, upstream: str | int, kind: type = object) -> Any:
+        """The awaitable form of `get_upstream_value`."""
         execution_id = self._upstream(upstream).execution_id
         return await self._calls.ask(
             partial(WorkflowCalls.get_value, execution_id=execution_id, kind=kind, linearizable=True)
         )
-
-    def upstream_value_sync(self, upstream: str | int, kind: type = object) -> Any:
-        """The blocking form of `upstream_value`, for handlers in threads and processes."""
-        return self._calls.wait(self.upstream_value(upstream, kind))
 
     def _upstream(self, wanted: str | int) -> Upstream:
         for found in self.upstreams:
@@ -616,6 +618,19 @@ class Context:
             event = self._event
         if event is not None:
             event.set()
+
+    # The spellings of releases up to 0.5.0.
+    get_key_async = aget_key
+    claim_start_async = aclaim_start
+    spawn_async = aspawn
+    wait_async = await_
+    wait_any_async = await_any
+    patched_async = apatched
+    step_async = astep
+    upstream_result = aget_upstream_result
+    upstream_result_sync = get_upstream_result
+    upstream_value = aget_upstream_value
+    upstream_value_sync = get_upstream_value
 
 
 def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:

@@ -351,7 +351,7 @@ class SyncClient:
     def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         return self._submit(coroutine).result(self._timeout_s, self._timeout_s if timeout_s is None else timeout_s)
 
-    async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    async def _arun(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Makes the call in the client's own thread, for a caller on any event loop."""
         return await self._submit(call(self._client)).awaited()
 

@@ -73,9 +73,9 @@ class ThreadlessClient(SyncClient):
     def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         return self._fallback._run(coroutine, timeout_s) if self.uses_grpc else blocking.run(coroutine)
 
-    async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    async def _arun(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         if self.uses_grpc:
-            return await self._fallback._run_async(call)
+            return await self._fallback._arun(call)
         return await blocking.on_loop(call(self._loop_client.get()))
 
 

@@ -85,7 +85,7 @@ class Steps:
 
         def handler(ctx):
             with transaction.atomic():
-                async_to_sync(ctx.step_async)("row", create)
+                async_to_sync(ctx.astep)("row", create)
                 if ctx.attempt == 1:
                     fail()
 

@@ -80,11 +80,11 @@ def double_upstream_once(context: Context) -> list[str]:
     """Fails after its first attempt has completed the key."""
     with context.dedup() as once:
         if not once.done:
-            once.result = context.upstream_result_sync("good") * 2
+            once.result = context.get_upstream_result("good") * 2
     if not once.done:
         raise ConnectionError
     try:
-        asyncio.run(context.upstream_result("bad"))
+        asyncio.run(context.aget_upstream_result("bad"))
     except NoResult as error:
         return [once.result.decode(), error.reason]
     raise AssertionError("an upstream that failed has no result")

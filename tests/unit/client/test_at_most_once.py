@@ -23,7 +23,7 @@ async def test_the_start_is_claimed_before_the_handler_is_called(
         return await claim(client, request)
 
     async def claim_async(context: Context, _payload: bytes) -> list[bool]:
-        return [await context.claim_start_async(), await context.claim_start_async()]
+        return [await context.aclaim_start(), await context.aclaim_start()]
 
     monkeypatch.setattr(Client, "_claim", noted)
     worker = Worker([node], queues=[queue])

@@ -306,7 +306,7 @@ async def test_only_the_first_lease_of_an_execution_claims_its_start(node: str) 
     async def fax(context: Context, _payload: bytes) -> None:
         contexts.append(context)
         keys = ("", "", f"attempt {context.attempt}")
-        seen.append(tuple(await asyncio.gather(*map(context.claim_start_async, keys))))
+        seen.append(tuple(await asyncio.gather(*map(context.aclaim_start, keys))))
         raise OSError("no paper")
 
     async with running(node, "starts", fax=fax) as client:
@@ -317,9 +317,9 @@ async def test_only_the_first_lease_of_an_execution_claims_its_start(node: str) 
         await eventually(lambda: len(seen) == 4)
         assert seen == 2 * [(True, True, True), (False, False, True)]
         with pytest.raises(LeaseOver):
-            await contexts[0].claim_start_async()
+            await contexts[0].aclaim_start()
         with pytest.raises(InvalidField, match="150"):
-            await contexts[0].claim_start_async("k" * 151)
+            await contexts[0].aclaim_start("k" * 151)
 
 
 async def test_a_handler_in_a_thread_or_a_process_claims_its_start(node: str) -> None:
@@ -339,7 +339,7 @@ async def test_handlers_of_every_kind_read_a_key_that_the_threadless_client_has_
             return [threadless.get_key(key) for key in "bc"]
 
     async def read(context: Context, payload: bytes) -> bytes | None:
-        return (await asyncio.gather(context.claim_start_async(), context.get_key_async(payload.decode())))[1]
+        return (await asyncio.gather(context.aclaim_start(), context.aget_key(payload.decode())))[1]
 
     assert await asyncio.to_thread(put) == [b"2", None]
     worker = Worker([node], queues=["marks"])

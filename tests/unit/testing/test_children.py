@@ -110,12 +110,12 @@ def test_results_are_typed_and_ordered_and_only_the_first_complete_list_counts(
 
 def test_a_parent_reads_the_first_failure_and_cancels_the_rest(cluster: LocalCluster, start: Start) -> None:
     async def parent(ctx: Context) -> object:
-        parts = await ctx.spawn_async([*inverses(2, 0), ENDLESS])
-        await ctx.wait_async(fail_fast=True)
-        await parts.cancel_async()
-        await ctx.wait_async()
-        failed = [(one.position, one.state, "no inverse" in one.error) async for one in await parts.failed_async()]
-        return failed, [result async for result in parts.results_async(skip_failed=True)]
+        parts = await ctx.aspawn([*inverses(2, 0), ENDLESS])
+        await ctx.await_(fail_fast=True)
+        await parts.acancel()
+        await ctx.await_()
+        failed = [(one.position, one.state, "no inverse" in one.error) async for one in await parts.afailed()]
+        return failed, [result async for result in parts.aresults(skip_failed=True)]
 
     assert cluster.client.wait_value(start(parent)) == [[[1, "DEAD_LETTER", True], [2, "CANCELLED", False]], [0.5]]
 
@@ -265,7 +265,7 @@ async def blocks_the_loop(ctx: Context) -> None:
 
 
 async def waits_twice_at_once(ctx: Context) -> None:
-    waits = (ctx.wait_async(signal=name, timeout=0) for name in "ab")
+    waits = (ctx.await_(signal=name, timeout=0) for name in "ab")
     raise (await asyncio.gather(*waits, return_exceptions=True))[1]
 
 
@@ -283,7 +283,7 @@ MISTAKES: dict[str, Callable[[Context], Any]] = {
     "1 of 1 children has timed out": lambda ctx: (ctx.spawn([ENDLESS]), ctx.wait(timeout=0)),
     "timeout: 'soon'": lambda ctx: ctx.wait(timeout="soon"),
     "signal: must not be empty": lambda ctx: ctx.wait(signal=""),
-    "ends in _async": blocks_the_loop,
+    "twin with the prefix a": blocks_the_loop,
     "call them in turn": waits_twice_at_once,
 }
 

@@ -50,6 +50,6 @@ def test_only_an_undelayed_snooze_at_a_drain_outlasts_max_elapsed(drains: bool, 
 
 
 async def test_a_wait_for_the_drain_times_out_and_never_blocks_an_event_loop() -> None:
-    assert not await Draining().wait_async(0.001)
-    with pytest.raises(RuntimeError, match="wait_async"):
+    assert not await Draining().await_(0.001)
+    with pytest.raises(RuntimeError, match="await_"):
         Draining().wait()

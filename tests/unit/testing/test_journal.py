@@ -131,8 +131,8 @@ def test_a_strict_handler_cannot_nest_steps(flow: Flow, outer: str) -> None:
 
 def test_later_runs_may_skip_the_steps_in_the_list_of_a_spawn(flow: Flow) -> None:
     async def parent(ctx: Context) -> None:
-        await ctx.spawn_async(flow.task.prepare(await ctx.step_async(name, str, name)) for name in "a")
-        await ctx.wait_async()
+        await ctx.aspawn(flow.task.prepare(await ctx.astep(name, str, name)) for name in "a")
+        await ctx.await_()
 
     ended = flow.start(parent, strict=False)
     assert (ended.state, ended.journal.warning, flow.effects) == ("SUCCEEDED", "", ["a"])
@@ -252,11 +252,11 @@ def test_a_timeout_around_a_step_is_remembered(flow: Flow, when: str) -> None:
 
         try:
             async with asyncio.timeout(0 if when == "claim" and not timeouts else None) as limit:
-                steps = [ctx.step_async(name, hang) for name in names]
+                steps = [ctx.astep(name, hang) for name in names]
                 await (asyncio.gather(*steps) if when == "gather" else steps[0])
         except TimeoutError:
             timeouts.append(None)
-            await ctx.wait_async(signal="go")
+            await ctx.await_(signal="go")
 
     names = "ab" if when == "gather" else "a"
     flow.start(parent)
@@ -269,9 +269,9 @@ def test_a_timeout_of_wait_for_is_remembered(flow: Flow) -> None:
 
     async def parent(ctx: Context) -> None:
         try:
-            await asyncio.wait_for(ctx.step_async("hang", asyncio.Event().wait), limits_s.pop(0))
+            await asyncio.wait_for(ctx.astep("hang", asyncio.Event().wait), limits_s.pop(0))
         except TimeoutError:
-            await ctx.wait_async(signal="go")
+            await ctx.await_(signal="go")
 
     flow.start(parent)
     assert flow.signal().state == "SUCCEEDED"
@@ -281,7 +281,7 @@ def test_a_timeout_during_the_completion_starts_no_fallback(flow: Flow) -> None:
     async def parent(ctx: Context) -> None:
         try:
             async with asyncio.timeout(None) as limit:
-                await ctx.step_async("card", lambda: limit.reschedule(0) or flow.act("card"))
+                await ctx.astep("card", lambda: limit.reschedule(0) or flow.act("card"))
         except TimeoutError:
             flow.act("invoice")
 
@@ -298,13 +298,13 @@ def test_a_task_group_cancels_its_steps_in_every_run(flow: Flow, is_caught: bool
     async def parent(ctx: Context) -> None:
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(ctx.step_async("slow", slow))
-                group.create_task(ctx.step_async("a", flow.act, "a"))
+                group.create_task(ctx.astep("slow", slow))
+                group.create_task(ctx.astep("a", flow.act, "a"))
         except* ConnectionError:
             if not is_caught:
-                await ctx.step_async("log", int)
+                await ctx.astep("log", int)
                 raise
-        await ctx.wait_async(signal="go")
+        await ctx.await_(signal="go")
 
     flow.down = {"a"}
     flow.start(parent, strict=is_caught)
@@ -317,15 +317,15 @@ def test_a_draining_worker_finishes_its_steps_and_begins_no_other(flow: Flow) ->
     async def parent(ctx: Context) -> None:
         async def first() -> None:
             flow.cluster.drain()
-            await ctx.step_async("inner", flow.act, "inner")
+            await ctx.astep("inner", flow.act, "inner")
 
         async def second() -> None:
             if flow.effects == ["run"]:
-                await ctx.draining.wait_async()
-            await ctx.step_async("second", flow.act, "second")
+                await ctx.draining.await_()
+            await ctx.astep("second", flow.act, "second")
 
         flow.act("run")
-        await asyncio.gather(ctx.step_async("first", first), second())
+        await asyncio.gather(ctx.astep("first", first), second())
 
     assert flow.start(parent, strict=False).attempts[0].error_class == "raftsched.Shutdown"
     assert flow.effects == ["run", "inner", "run", "second"]
@@ -380,11 +380,11 @@ def test_results_never_blame_a_child_that_the_handler_went_on_to_cancel(flow: Fl
 def test_a_concurrent_failure_is_final_after_its_compensation(flow: Flow) -> None:
     async def parent(ctx: Context) -> None:
         undone = asyncio.Event()
-        steps = ctx.step_async("hotel", undone.wait), ctx.step_async("car", flow.act, "car")
+        steps = ctx.astep("hotel", undone.wait), ctx.astep("car", flow.act, "car")
         try:
             await asyncio.gather(*steps)
         except ConnectionError:
-            await ctx.step_async("undo", undone.set)
+            await ctx.astep("undo", undone.set)
             raise
 
     flow.down = {"car"}
@@ -399,15 +399,15 @@ def test_a_failure_in_gather_lets_the_other_steps_finish_and_begins_no_more(flow
             await ended.wait()
             # These round trips outlast the handler.
             for name in "abcdef":
-                await ctx.patched_async(name)
+                await ctx.apatched(name)
 
         async def branch() -> None:
-            await ctx.step_async("slow", slow)
-            await ctx.step_async("next", flow.act, "next")
+            await ctx.astep("slow", slow)
+            await ctx.astep("next", flow.act, "next")
 
         ended = asyncio.Event()
         try:
-            await asyncio.gather(ctx.step_async("card", flow.act, "card"), branch())
+            await asyncio.gather(ctx.astep("card", flow.act, "card"), branch())
         finally:
             flow.down.clear()
             ended.set()

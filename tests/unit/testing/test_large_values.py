@@ -25,7 +25,7 @@ def echo(_context: Context, payload: bytes) -> bytes:
 
 @app.handler("follow")
 async def follow(context: Context, _payload: bytes) -> bytes:
-    return await context.upstream_result("first")
+    return await context.aget_upstream_result("first")
 
 
 @app.task

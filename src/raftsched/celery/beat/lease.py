@@ -150,7 +150,7 @@ class BeatLease:
             await client.wait_result(job.id)
 
     async def _hold(self, context: Context) -> str:
-        if not await context.claim_start_async():
+        if not await context.aclaim_start():
             return "the holder has lost the lease"
         self._holder = context
         self._changed.set()

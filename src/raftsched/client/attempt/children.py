@@ -24,7 +24,7 @@ _decode_untyped = decoder_of(object)
 
 
 class Children(Generic[R_co]):
-    """The children of one spawn. `len` gives their number. An async handler uses the methods that end in `_async`."""
+    """The children of one spawn. `len` gives their number. An async handler uses the methods with the prefix `a`."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Children(Generic[R_co]):
         """
         return self._blocking.iterate(self._results(self._blocking, skip_failed))
 
-    def results_async(self, *, skip_failed: bool = False) -> AsyncIterator[R_co]:
+    def aresults(self, *, skip_failed: bool = False) -> AsyncIterator[R_co]:
         """The form of `results` for `async for`."""
         return self._results(self._calls, skip_failed)
 
@@ -75,7 +75,7 @@ class Children(Generic[R_co]):
         """Returns the children that have ended without success so far. The value is false if there are none."""
         return self._blocking.wait(self._failed(self._blocking))
 
-    async def failed_async(self) -> "FailedChildren":
+    async def afailed(self) -> "FailedChildren":
         """The awaitable form of `failed`."""
         return await self._failed(self._calls)
 
@@ -83,7 +83,7 @@ class Children(Generic[R_co]):
         """Cancels the unfinished children and their descendants. This spawn can then no longer fail its parent."""
         self._blocking.wait(self._cancel(self._blocking))
 
-    async def cancel_async(self) -> None:
+    async def acancel(self) -> None:
         """The awaitable form of `cancel`."""
         await self._cancel(self._calls)
 
@@ -160,6 +160,11 @@ class Children(Generic[R_co]):
         request = child_pb2.ListChildrenRequest(execution_id=self._execution_id, spawn=self._spawn, **fields)
         page: child_pb2.ListChildrenResponse = await self._run.ask(calls, request)
         return page
+
+    # The spellings of releases up to 0.5.0.
+    results_async = aresults
+    failed_async = afailed
+    cancel_async = acancel
 
 
 class FailedChildren:

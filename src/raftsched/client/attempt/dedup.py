@@ -110,7 +110,7 @@ class BlockingCalls:
 
     def refuse_event_loop(self) -> None:
         if asyncio._get_running_loop() is not None:
-            raise PermanentError("this call would block the event loop: use the method that ends in _async")
+            raise PermanentError("this call would block the event loop: await its twin with the prefix a, as in astep")
 
     async def ask(self, call: ClientCall[T]) -> T:
         self.refuse_event_loop()

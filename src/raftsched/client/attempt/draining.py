@@ -17,7 +17,7 @@ class Draining:
 
     def __init__(self) -> None:
         self._event = threading.Event()
-        # One callback for each coroutine in `wait_async`. A coroutine adds its callback before it tests `_event`, and
+        # One callback for each coroutine in `await_`. A coroutine adds its callback before it tests `_event`, and
         # `set` reads the callbacks after it has set `_event`, so no lock is needed.
         self._wakers: set[Callable[[], object]] = set()
 
@@ -34,10 +34,10 @@ class Draining:
         Raises RuntimeError on an event loop, because a worker whose loop is blocked cannot begin to drain.
         """
         if asyncio._get_running_loop() is not None:
-            raise RuntimeError("draining.wait() would block the event loop: use `await context.draining.wait_async()`")
+            raise RuntimeError("draining.wait() would block the event loop: use `await context.draining.await_()`")
         return self._event.wait(timeout)
 
-    async def wait_async(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109 - the same as `wait`
+    async def await_(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109 - the same as `wait`
         """The awaitable form of `wait`, for any event loop."""
         woken = asyncio.Event()
         wake = partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
@@ -57,6 +57,9 @@ class Draining:
             # A handler's own event loop may have closed since the copy was made.
             with contextlib.suppress(RuntimeError):
                 wake()
+
+    # The spelling of releases up to 0.5.0.
+    wait_async = await_
 
 
 keep_released_path(__name__)

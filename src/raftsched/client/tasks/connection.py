@@ -86,7 +86,7 @@ class _Route:
 
     async def arun(self, calls: Calls[T], part: Part = None) -> T:
         if part is None or self.pool.needs_grpc:
-            return await self.client._run_async(partial(self._fork_safe, calls))
+            return await self.client._arun(partial(self._fork_safe, calls))
         if part not in (parts := self._loop_parts.get()):
             parts[part] = self._new(part)
         return await blocking.on_loop(calls(parts[part]))

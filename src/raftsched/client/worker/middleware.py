@@ -36,7 +36,7 @@ def wrap_in_middleware(
     """
     for one in reversed(middleware):
         if is_async:
-            function = _Layer(one, function).call_async
+            function = _Layer(one, function).acall
         elif not inspect.isasyncgenfunction(inspect.unwrap(one)):
             function = _Layer(one, function).call
     return function
@@ -65,7 +65,7 @@ class _Layer:
         with self._manager(context):
             return self._inner(context, payload)
 
-    async def call_async(self, context: Context, payload: bytes) -> Any:
+    async def acall(self, context: Context, payload: bytes) -> Any:
         manager = self._manager(context)
         if hasattr(manager, "__aenter__"):
             async with manager:

@@ -117,7 +117,7 @@ class OwnStarts:
             return StartOutcome(is_granted=True)
         await self._buffer.wait_for(self._flush())
         try:
-            is_first, value = await asyncio.gather(context.claim_start_async(key), _read(context, read_key))
+            is_first, value = await asyncio.gather(context.aclaim_start(key), _read(context, read_key))
         except LeaseOver:
             return StartOutcome()
         return StartOutcome(is_granted=True, had_begun=not is_first, value=value)
@@ -126,7 +126,7 @@ class OwnStarts:
 async def _read(context: Context, key: str) -> bytes | None:
     while key and context.stop_reason is None:
         try:
-            return await context.get_key_async(key)
+            return await context.aget_key(key)
         except Unavailable:
             await asyncio.sleep(_RETRY_PAUSE_S)
     return None

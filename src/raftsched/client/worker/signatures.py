@@ -16,7 +16,7 @@ def with_two_arguments(function: Callable[..., Any], *, is_async: bool) -> Calla
         raise InvalidField(f"a handler is a function, not {reprlib.repr(function)}", field="function")
     if hasattr(function, "__wrapped__"):
         decorated = _Decorated(function)
-        return decorated.call_async if is_async else decorated.call
+        return decorated.acall if is_async else decorated.call
     try:
         signature = inspect.signature(function, follow_wrapped=False)
     except ValueError:
@@ -66,7 +66,7 @@ class _Decorated:
                 self._takes_payload = False
         return self._function(context)
 
-    async def call_async(self, context: object, payload: bytes) -> Any:
+    async def acall(self, context: object, payload: bytes) -> Any:
         if self._takes_payload:
             try:
                 return await self._function(context, payload)

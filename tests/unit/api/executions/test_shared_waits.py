@@ -39,7 +39,7 @@ async def test_many_waiters_share_few_calls_and_do_not_delay_a_newcomer(
         def wait(job: int) -> asyncio.Future[bytes]:
             if in_threads:
                 return asyncio.wrap_future(threads.submit(client.wait_result, job, DEADLINE_S))
-            return asyncio.create_task(client._run_async(lambda one: one.wait_result(job, DEADLINE_S)))
+            return asyncio.create_task(client._arun(lambda one: one.wait_result(job, DEADLINE_S)))
 
         waiting = asyncio.gather(*map(wait, jobs))
         await until_awaited(api, jobs)

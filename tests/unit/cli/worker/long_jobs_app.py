@@ -27,7 +27,7 @@ app.handler("process", process=True)(snooze_at_drain)
 async def async_task() -> None:
     context = current_context()
     context.progress("waiting")
-    context.progress(await context.draining.wait_async())
+    context.progress(await context.draining.await_())
     raise Snooze(0)
 
 

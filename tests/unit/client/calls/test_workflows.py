@@ -97,14 +97,14 @@ async def test_results_are_passed_to_downstream_steps(node: str) -> None:
 
     @worker.handler("double")
     def double(context: Context, _payload: bytes) -> str:
-        rows = json.loads(context.upstream_result_sync("extract"))["rows"]
+        rows = json.loads(context.get_upstream_result("extract"))["rows"]
         return str(rows * 2)
 
     @worker.handler("sum")
     async def total(context: Context, _payload: bytes) -> bytes:
         seen["upstreams"] = [upstream.node for upstream in context.upstreams]
         by_job = context.upstreams[1].job_id
-        parts = [await context.upstream_result("double"), await context.upstream_result(by_job)]
+        parts = [await context.aget_upstream_result("double"), await context.aget_upstream_result(by_job)]
         return b"+".join(parts)
 
     worker.handler("process", process=True)(handlers_for_processes.return_upstreams)
@@ -138,7 +138,7 @@ async def test_results_are_passed_to_downstream_steps(node: str) -> None:
 async def test_the_workflow_of_the_docs_runs(node: str) -> None:
     blocks = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     (create,) = [block for block in blocks if "create_workflow" in block]
-    (handlers,) = [block for block in blocks if "upstream_value" in block]
+    (handlers,) = [block for block in blocks if "aget_upstream_value" in block]
     # Run the example on a separate queue, and now instead of at 02:00.
     create = create.replace('cron="0 2 * * *", time_zone="Europe/Berlin"', 'run_at=now, queue="readme"')
     create = create.replace('"etl.load"', '"etl.load", queue="readme"').replace('"mail.send"', '"m", queue="readme"')
@@ -189,7 +189,7 @@ async def test_the_error_for_an_unknown_upstream_lists_the_known_ones(node: str)
 
     @worker.handler("asks")
     async def asks(context: Context, payload: bytes) -> bytes:
-        return await context.upstream_result(payload.decode())
+        return await context.aget_upstream_result(payload.decode())
 
     async with running(node, worker) as client:
         alone = await client.create("asks", run_at=datetime.now(UTC), queue="asks", payload="extract", retry=ONCE)

@@ -19,7 +19,7 @@ async def give(context: Context, _payload: bytes) -> object:
 
 
 def pass_on(context: Context, _payload: bytes) -> object:
-    return context.upstream_value_sync("first")
+    return context.get_upstream_value("first")
 
 
 @pytest.mark.parametrize("mode", ["thread", "process"])

@@ -49,8 +49,8 @@ async def wrong(user: Signup) -> None:
 
 async def children(ctx: Context, user: Signup) -> None:
     assert_type(sum(ctx.spawn(welcome.prepare(one) for one in [user]).results()), int)
-    assert_type(await anext((await ctx.spawn_async([fetch.prepare("a")])).results_async()), bytes)
+    assert_type(await anext((await ctx.aspawn([fetch.prepare("a")])).aresults()), bytes)
     assert_type(ctx.step("welcome", welcome, user, loud=True), int)
-    assert_type(await ctx.step_async("fetch", fetch, "a"), bytes)
+    assert_type(await ctx.astep("fetch", fetch, "a"), bytes)
     ctx.step("welcome", welcome, "ada")  # type: ignore[arg-type]
     ctx.spawn(welcome.prepare(user))  # type: ignore[call-overload]

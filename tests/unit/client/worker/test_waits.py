@@ -35,7 +35,7 @@ async def test_free_slots_fill_beside_a_handler_that_computes_in_slices(clock: W
 
         @worker.handler("wait")
         async def wait(context: Context) -> None:
-            await context.draining.wait_async()
+            await context.draining.await_()
 
         async with serving(worker):
             cluster.add("compute")
@@ -52,7 +52,7 @@ async def test_handlers_that_block_the_loop_do_not_all_start_at_once_after_a_rel
         @worker.handler("block")
         async def block(context: Context) -> None:
             clock.now_s += 0.15
-            await context.draining.wait_async()
+            await context.draining.await_()
 
         async with serving(worker):
             entries = cluster.add("block", 10)

@@ -63,7 +63,7 @@ async def test_a_wait_during_a_drain_stays_a_wait(node: str) -> None:
     async def drained(context: Context) -> None:
         app.stop()
         await eventually(lambda: bool(context.draining), "the worker drains")
-        await context.wait_async(signal="go")
+        await context.await_(signal="go")
 
     async with Client([node]) as client:
         job = await client.create("drained", queue="drained")

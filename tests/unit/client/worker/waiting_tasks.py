@@ -39,15 +39,15 @@ def blocking(ending: str) -> int:
 
 async def in_a_group(ending: str) -> int:
     ctx = current_context()
-    parts = await ctx.spawn_async(day.using(queue=ctx.queue).prepare(number) for number in (2, 4))
+    parts = await ctx.aspawn(day.using(queue=ctx.queue).prepare(number) for number in (2, 4))
     try:
         async with asyncio.TaskGroup() as group:
-            group.create_task(ctx.wait_async())
+            group.create_task(ctx.await_())
     except BaseExceptionGroup:
         if ending == "return":
             return -1
         raise
-    return sum([result.day async for result in parts.results_async()])
+    return sum([result.day async for result in parts.aresults()])
 
 
 def _fails_at_first() -> None:
