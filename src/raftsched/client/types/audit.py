@@ -55,10 +55,6 @@ class AuditRecord:
     changes: tuple[AuditChange, ...]
 
 
-def caller_value(caller: audit_pb2.Caller) -> Caller:
-    return from_message(Caller, caller)
-
-
 def record_value(record: audit_pb2.AuditRecord) -> AuditRecord:
     return from_message(AuditRecord, record)
 

@@ -7,13 +7,10 @@ each rule is written once, and runs once for each group instead of once for each
 
 import struct
 from array import array
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Iterable, Sequence
 from itertools import compress
 from operator import itemgetter
 
-from raftsched.model.sums import sums
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns
 from raftsched.store.earlier.columns import HEAD_BYTES, TIMES_BYTES, Segment
@@ -21,11 +18,10 @@ from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_columns import picked, places_by
 from raftsched.store.id_ranges import adjoining, column_of
 
-# Offsets within a head.
+# An offset within a head.
 _CAUSE = 8
-_PAYLOAD_BYTES = range(9, 12)
-# Select one field from each head, in a column of heads that is read as 4-byte words.
-_PAYLOAD_WORDS, _PROFILE_WORDS = slice(2, None, 4), slice(3, None, 4)
+# Selects the profile id from each head, in a column of heads that is read as 4-byte words.
+_PROFILE_WORDS = slice(3, None, 4)
 # Accessors for the fields of an execution's row.
 _job = itemgetter(rows.EXECUTION_JOB)
 _head = itemgetter(slice(rows.EXECUTION_SCHEDULED_FOR.start, rows.EXECUTION_PROFILE.stop))
@@ -167,49 +163,9 @@ class RowGroup:
 Group = Segment | RowGroup
 
 
-def count_by_profile(groups: Sequence[Group]) -> Mapping[int, int]:
-    """Counts executions by the id of their profile, in order of first appearance."""
-    heads = b"".join([one.heads for one in groups])
-    if len(heads) == HEAD_BYTES * len(groups):
-        return sums(struct.unpack(f">{len(heads) // 4}I", heads)[_PROFILE_WORDS], [one.count for one in groups])
-    if len(heads) < HEAD_BYTES * count(groups):
-        heads = b"".join([one.head_column for one in groups])
-    return _count_profile_column(array("I", heads)[_PROFILE_WORDS].tobytes())
-
-
-@lru_cache(maxsize=32)
-def _count_profile_column(profiles: bytes) -> Mapping[int, int]:
-    """Counts each profile id in a packed column.
-
-    It is cached, because several rules count the same batch, when it is leased and again when it ends.
-    """
-    return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
-
-
-def head_column(groups: Iterable[Group]) -> bytes:
-    """Returns a column with one head for each execution."""
-    return b"".join([one.head_column for one in groups])
-
-
-def scheduled_times_ms(heads: bytes) -> Sequence[int]:
-    """Returns the scheduled time from each head of a column."""
-    return id_columns.unpack_ids(array("Q", heads)[::2].tobytes())
-
-
 def profile_ids(heads: bytes) -> Sequence[int]:
     """Returns the profile id from each head of a column."""
     return struct.unpack(f">{len(heads) // HEAD_BYTES}I", array("I", heads)[_PROFILE_WORDS].tobytes())
-
-
-def head_counts(groups: Iterable[Group]) -> list[int]:
-    """Returns the number of executions for each item of the groups' `heads`.
-
-    A segment with one head for all contributes its count, and any other group contributes a 1 for each execution.
-    """
-    counts: list[int] = []
-    for one in groups:
-        counts += (one.count,) if len(one.heads) == HEAD_BYTES else (1,) * one.count
-    return counts
 
 
 def count(groups: Iterable[Group]) -> int:
@@ -238,11 +194,6 @@ def _columns_of(id_ranges: Iterable[tuple[int, int]]) -> list[bytes]:
     return [column_of(first, end - first) for first, end in adjoining(id_ranges)]
 
 
-def jobs(groups: Iterable[Group]) -> bytes:
-    """Returns the executions' job ids as a packed column."""
-    return b"".join([one.jobs for one in groups])
-
-
 def numbers(groups: Iterable[Group]) -> list[bytes]:
     """Returns the 8-byte key of each execution."""
     return id_columns.split_ids(ids(groups))
@@ -256,19 +207,6 @@ def rows_of(groups: Iterable[Group]) -> list[bytes]:
 def causes(groups: Iterable[Group]) -> bytes:
     """Returns the byte rows.EXECUTION_CAUSE of each execution."""
     return b"".join([one.head_column[_CAUSE::HEAD_BYTES] for one in groups])
-
-
-def have_payloads(groups: Iterable[Group]) -> bool:
-    heads = b"".join([one.heads for one in groups])
-    return any(heads[at::HEAD_BYTES].strip(b"\0") for at in _PAYLOAD_BYTES)
-
-
-def payload_sizes(groups: Iterable[Group]) -> Sequence[int]:
-    """Returns the size of each execution's payload, in bytes."""
-    heads = bytearray(head_column(groups))
-    total = len(heads) // HEAD_BYTES
-    heads[_CAUSE::HEAD_BYTES] = bytes(total)
-    return struct.unpack(f">{total}I", array("I", heads)[_PAYLOAD_WORDS].tobytes())
 
 
 def as_batch(groups: Sequence[Group]) -> ExecutionBatch:
