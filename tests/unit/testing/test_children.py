@@ -64,7 +64,12 @@ def test_the_tasks_of_the_manual_work(app: Worker, cluster: LocalCluster) -> Non
             exec(block, names)
     cluster.add_worker(app)
     mail = names["intake"].send(1)
-    assert [(ran.snoozed, ran.attempt) for ran in cluster.run_until_idle()] == [(True, 1), *[(False, 1)] * 3]
+    intake, consume = names["intake"].name, names["consume"].name
+    runs = cluster.run_until_idle()
+    # The parent waits, its two children run, and the parent runs again. The wait uses up no attempt.
+    assert [ran.handler for ran in runs] == [intake, consume, consume, intake]
+    assert [ran.snoozed for ran in runs] == [True, False, False, False]
+    assert {ran.attempt for ran in runs} == {1}
     assert mail.result() == 19
 
     tree, paid, overdue = names["crawl"].send(2), names["checkout"].send(1), names["checkout"].send(2)

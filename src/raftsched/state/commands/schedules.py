@@ -35,10 +35,11 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     Does nothing if no job uses the schedule, or if the command is stale: the table is final, does not end at the
     command's `after_ms`, or was computed from other versions of the tz database or calendars than the new ticks.
     """
-    first_ms = (
-        [command.before_omitted_ms] if command.before_omitted_ms and context.level >= levels.OUTAGE_LOOKBACK else []
-    )
-    check_ticks([*first_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
+    # After an outage, the leader omits the ticks that are too old to catch up on. The one tick before that gap is
+    # stored, and `ticks_ms` continues after the gap.
+    is_after_outage = bool(command.before_omitted_ms) and context.level >= levels.OUTAGE_LOOKBACK
+    before_gap_ms = [command.before_omitted_ms] if is_after_outage else []
+    check_ticks([*before_gap_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
         raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
     schedule = context.catalog.schedule_for(command)
@@ -49,17 +50,17 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     table = context.ticks.rules.of(schedule.id)
     if table.is_final or table != tick_table(command.rules) or context.ticks.last(schedule.id) != command.after_ms:
         return Done()
-    if first_ms:
+    if is_after_outage:
         if not command.ticks_ms or command.ticks_ms[0] > context.now_ms:
             # Only past ticks, those of an outage, may be omitted from the table. The clock has been set back since the
             # leader chose them, so some may now lie in the future. Ignore the command.
             return Done()
-        context.ticks.append(schedule, first_ms)
+        context.ticks.append(schedule, before_gap_ms)
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     # Trimming is not worth trying right after an outage, when jobs still wait for old ticks.
-    if not first_ms:
+    if not is_after_outage:
         trim(context, schedule)
     return Done()
 

@@ -60,6 +60,11 @@ def requested(context: ApplyContext, command: command_pb2.CheckWait, family: Fam
 
 
 def show_failures(context: ApplyContext, spawns: Sequence[Spawn]) -> None:
+    """Records that a wait is reporting these spawns' failed children to the handler.
+
+    `shown` counts the failures that the handler knows of. `showings` numbers the reports that had new failures. A child
+    that fails later is stored with that number, so its replay can tell whether a report has included it.
+    """
     for spawn in spawns:
         if spawn.shown < spawn.failed:
             families.put_spawn(context.writer, spawn._replace(shown=spawn.failed, showings=spawn.showings + 1))
