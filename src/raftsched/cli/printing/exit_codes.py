@@ -166,7 +166,10 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
         advice = "get a valid client certificate (raftsched certs renew NAME), and name it with --tls-certificate"
     if isinstance(error, errors.JobNotFound) and (name := error.metadata.get("name")):
         message = message.removeprefix(f"{error.field}: ")
-        advice = f"search with: raftsched job list --namespace '*' --search {shlex.quote(name[:4])}"
+        advice = (
+            f"search task ids, keys and payloads with: raftsched job list --namespace '*' --text {shlex.quote(name)}, "
+            f"or similar names with --search {shlex.quote(name[:4])}"
+        )
     if isinstance(error, errors.NameTaken) and error.field == "grant.name":
         advice = "choose another name, or add --replace"
     if isinstance(error, errors.JobStateForbids) and (workflow := error.metadata.get("workflow_id")):

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -36,6 +37,14 @@ def test_a_name_is_found_in_its_namespace(cli: CommandLine) -> None:
         cli.document(*words, "yearly", *here)
         code, error = cli.failure(*words, "yearly")
         assert (code, error["message"]) == (3, "There is no job named 'yearly' in the namespace default.")
+
+
+def test_the_advice_for_an_unknown_name_finds_the_job_whose_payload_has_it(cli: CommandLine) -> None:
+    task_id = "5f0c1b0e-celery-id"
+    job = cli.document(*YEARLY, "--payload", f'{{"id": "{task_id}"}}', "--namespace", "advice")["id"]
+    _, error = cli.failure("why", task_id)
+    command = shlex.split(error["advice"].partition("raftsched ")[2].partition(",")[0])
+    assert [found["id"] for found in cli.document(*command)["jobs"]] == [job]
 
 
 def test_a_refused_job_does_not_block_the_others(cli: CommandLine) -> None:
