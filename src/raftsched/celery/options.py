@@ -257,6 +257,8 @@ def _addresses(url: str) -> tuple[str, ...]:
     addresses = [address for address in rest.partition("?")[0].split("/") if address]
     if not all(host_and_port(address) and not re.search(r"[,;\s]", address) for address in addresses):
         message = f"must list the nodes as host:port, with slashes between them: {_EXAMPLE_URL}"
+        if ":" not in addresses[-1] and "/" in rest.partition("?")[0].rstrip("/"):
+            message += "; in place of a database number or virtual host, add ?namespace=NAME"
         raise InvalidField(message, field="broker_url")
     return chosen_addresses(addresses or None)
 

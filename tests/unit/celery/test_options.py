@@ -24,6 +24,12 @@ def test_the_url_lists_the_nodes(url: str) -> None:
     assert read_options(url, {}, False).addresses == ("a:7100", "b:7100")
 
 
+@pytest.mark.parametrize("url", [f"{URL}/0", f"{URL}/shop/", "raftsched:///0?beat=false"])
+def test_a_database_number_or_virtual_host_is_pointed_to_the_namespace(url: str) -> None:
+    with pytest.raises(InvalidField, match=r"add \?namespace=NAME"):
+        read_options(url, {}, False)
+
+
 def test_a_url_without_nodes_takes_those_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTSCHED_NODES", "[::1]:7100")
     assert read_options("raftsched://", {}, False).addresses == ("[::1]:7100",)
