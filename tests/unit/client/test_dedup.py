@@ -26,6 +26,7 @@ from raftsched.client import (
     RetryPolicy,
     SyncClient,
     Worker,
+    current_context,
 )
 from raftsched.client.attempt.dedup import Dedup, HandlerCalls
 from raftsched.client.calls.key_calls import KeyCalls
@@ -251,26 +252,20 @@ async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
         books.execute("CREATE TABLE done (key TEXT PRIMARY KEY)")
         books.execute("CREATE TABLE account (total INTEGER)")
         books.execute("INSERT INTO account VALUES (0)")
-    shown: dict[str, Any] = {"app": Worker([node])}
+    shown: dict[str, Any] = {"__name__": "books", "app": Worker([node]), "current_context": current_context}
     exec(recipe, shown)
     runs: list[int] = []
 
     def book_and_die(context: Context, payload: bytes) -> None:
         runs.append(context.attempt)
-        if context.attempt == 2:
-            # This attempt fails in the middle of the transaction.
-            with pytest.MonkeyPatch.context() as patch:
-                patch.setitem(shown, "int", fail)
-                shown["book"](context, payload)
-        shown["book"](context, payload)
+        if context.attempt == 1:
+            # SQLite refuses this amount, so the attempt fails in the middle of the transaction.
+            shown["book"](object())
+        shown["book"](int(payload))
         if context.attempt < 4:
             raise ConnectionError
 
-    def fail(_text: bytes) -> int:
-        raise OSError("the machine is gone")
-
     async with running(node, "recipe", book=book_and_die) as client:
-        # Run the jobs one at a time, because the patch of one attempt would affect concurrent ones.
         ended = [await finished(client, await start(client, "book", "recipe", b"100")) for _ in range(3)]
     assert {execution.state for execution in ended} == {ExecutionState.SUCCEEDED}
     assert sorted(runs) == [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]

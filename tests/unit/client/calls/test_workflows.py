@@ -2,12 +2,9 @@
 
 import json
 import os
-import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
-from textwrap import indent
 from typing import Any
 
 import pytest
@@ -29,13 +26,15 @@ from raftsched.client import (
     UnknownNode,
     Worker,
     WorkflowNotFound,
+    current_context,
 )
 from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
+from raftsched.testing import LocalCluster
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.unit.pages import ROOT, code_blocks
 from tests.waiting import eventually
 
-PAGE = Path(__file__).resolve().parents[4] / "docs" / "workflows.md"
 ONCE = RetryPolicy(max_attempts=1)
 ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.UPSTREAM_FAILED, JobState.CANCELLED)
 
@@ -135,23 +134,18 @@ async def test_results_are_passed_to_downstream_steps(node: str) -> None:
         assert execution.cause is ExecutionCause.DEPENDENCY
 
 
-async def test_the_workflow_of_the_docs_runs(node: str) -> None:
-    blocks = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    (create,) = [block for block in blocks if "create_workflow" in block]
-    (handlers,) = [block for block in blocks if "aget_upstream_value" in block]
-    # Run the example on a separate queue, and now instead of at 02:00.
-    create = create.replace('cron="0 2 * * *", time_zone="Europe/Berlin"', 'run_at=now, queue="readme"')
-    create = create.replace('"etl.load"', '"etl.load", queue="readme"').replace('"mail.send"', '"m", queue="readme"')
-    names = {"Node": Node, "JobSpec": JobSpec, "DependencyRule": DependencyRule, "json": json}
-    worker = Worker([node], queues=["readme"])
-    exec(handlers.replace("    file =", "    return"), {**names, "app": worker})
-    worker.handler("m", inline=True)(lambda _context, _payload: None)
-    async with running(node, worker) as client:
-        scope: dict[str, Any] = {**names, "client": client, "now": datetime.now(UTC)}
-        exec(f"async def run():\n{indent(create, '    ')}\n    return workflow", scope)
-        workflow = await scope["run"]()
-        assert await result_of(client, workflow.job_ids["load"]) == b"orders.csv"
-        assert (await ended(client, workflow.job_ids["mail"])).state is JobState.SUCCEEDED
+def test_the_workflow_of_the_docs_runs() -> None:
+    (example,) = [
+        block for block in code_blocks(ROOT / "docs" / "workflows.md", "python") if "create_workflow" in block
+    ]
+    app = Worker()
+    app.handler("mail.send")(lambda _context: None)
+    names = {"Node": Node, "JobSpec": JobSpec, "DependencyRule": DependencyRule, "current_context": current_context}
+    with LocalCluster(now=datetime(2027, 1, 15, tzinfo=UTC)) as cluster:
+        exec(example, {**names, "__name__": "etl", "app": app})
+        cluster.add_worker(app)
+        extract, load, mail = cluster.advance(timedelta(days=1))
+    assert (extract.time.hour, load.json(), mail.handler) == (1, "loaded orders.csv", "mail.send")
 
 
 async def test_an_oversized_or_unserializable_result_fails_permanently(node: str) -> None:
