@@ -21,9 +21,21 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "raftsched(*workers, now, raise_errors): the arguments of raftsched_cluster")
 
 
+def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+    from raftsched.common.installation import warning_about_both
+
+    # A Python warning would fail the runs that treat warnings as errors.
+    if warning := warning_about_both():
+        terminalreporter.write_line(f"warning: {warning}", yellow=True)
+
+
 @pytest.fixture
 def raftsched_cluster(request: pytest.FixtureRequest) -> Iterator["LocalCluster"]:
     """An empty raftsched cluster in this process, to which all clients connect; see raftsched.testing.LocalCluster."""
+    from raftsched.common.installation import obstacle_to_server
+
+    if obstacle := obstacle_to_server():
+        pytest.fail(f"The fixture raftsched_cluster {obstacle}", pytrace=False)
     from raftsched.testing import LocalCluster
 
     workers = [resolve_name(name) for name in request.config.getini("raftsched_workers")]

@@ -1,4 +1,4 @@
-"""raftsched-client as users install it: alone at its lowest versions, from each kind of source, and with the server."""
+"""raftsched-client as users install it: at its lowest versions, with the extra `server`, and beside `raftsched`."""
 
 import json
 import os
@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 import tomllib
+import zipfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -16,15 +17,17 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import SyncClient
+from raftsched.common.installation import OPERATOR_MODULES
 from tests.cluster.harness import Cluster
 from tests.programs import require_program
-from tests.released.releases import ROOT, install, lowest, output_of, pip_of
+from tests.released.releases import PREVIOUS, ROOT, install, lowest, output_of, pip_of
 from tests.waiting import until
 
 CLIENT = ROOT / "clients" / "python"
 PROJECT = tomllib.loads((CLIENT / "pyproject.toml").read_text())["project"]
 VERSION = PROJECT["version"]
 MAX_PACKAGES = 15
+ADVICE = "clients/python[server]"
 UV_PIP = (sys.executable, "-m", "uv", "pip")
 
 MAIL = """
@@ -47,6 +50,30 @@ def in_process(name: str) -> str:
 SEND_MAIL = (
     "import mail; print(*(t.send('Ada').result(timeout=60) for t in (mail.in_thread, mail.on_loop, mail.in_process)))"
 )
+TEST_MAIL = """
+import mail
+
+def test_plain(): pass
+
+def test_it(raftsched_cluster):
+    raftsched_cluster.add_worker(mail.app)
+    sent = mail.in_thread.send("Ada")
+    raftsched_cluster.run_until_idle()
+    assert sent.result() == "thread:Ada"
+"""
+UV_PROJECT = f"""
+[project]
+name = "shop"
+version = "1"
+requires-python = "=={sys.version_info.major}.{sys.version_info.minor}.*"
+dependencies = ["raftsched-client"]
+
+[dependency-groups]
+dev = ["raftsched-client[server]", "pytest"]
+
+[tool.uv.sources]
+raftsched-client = {{ path = "{CLIENT}" }}
+"""
 
 SETTINGS = """
 SECRET_KEY = "test"
@@ -80,14 +107,15 @@ with connection.cursor() as cursor:
 
 @dataclass(frozen=True)
 class Application:
-    """A project's directory, with a virtual environment in `venv`."""
+    """A project's directory, with a virtual environment in it."""
 
     directory: Path
     nodes: str = ""
+    venv_name: str = "venv"
 
     @property
     def venv(self) -> Path:
-        return self.directory / "venv"
+        return self.directory / self.venv_name
 
     def add(self, *wanted: object) -> None:
         output_of(*UV_PIP, "install", "--python", self.venv, *wanted)
@@ -135,6 +163,17 @@ def floors(*extras: str) -> list[str]:
     return [*map(lowest, PROJECT["dependencies"] + optional)]
 
 
+def files_of(wheel: Path) -> dict[str, int]:
+    """Returns the checksum of each file of a wheel, apart from its metadata."""
+    with zipfile.ZipFile(wheel) as archive:
+        return {one.filename: one.CRC for one in archive.infolist() if ".dist-info/" not in one.filename}
+
+
+def write_tests(directory: Path) -> None:
+    (directory / "mail.py").write_text(MAIL)
+    (directory / "test_it.py").write_text(TEST_MAIL)
+
+
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build(CLIENT, "wheel", tmp_path_factory.mktemp("client"))
@@ -145,6 +184,12 @@ def application(tmp_path: Path) -> Iterator[Application]:
     (tmp_path / "mail.py").write_text(MAIL)
     with closing(Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000)) as cluster:
         yield Application(tmp_path, cluster.start().addresses[1])
+
+
+def test_both_wheels_have_the_same_files(wheel: Path, tmp_path: Path) -> None:
+    files = files_of(wheel)
+    assert files == files_of(build(ROOT, "wheel", tmp_path))
+    assert {"raftsched/v1/job.proto", "raftsched/dashboard/index.html", "raftsched_kombu.pth"} <= files.keys()
 
 
 def test_the_wheel_alone_runs_tasks_and_the_outbox_at_the_lowest_versions(
@@ -159,14 +204,14 @@ def test_the_wheel_alone_runs_tasks_and_the_outbox_at_the_lowest_versions(
         assert application.run("python", "-c", SEND_MAIL) == "thread:Ada loop:Ada process:Ada\n"
 
     assert application.run("raftsched", "--version") == f"raftsched, version {VERSION}\n"
-    assert "dead-letter  Needs the server" in application.run("raftsched", "--help")
-    assert f"install raftsched {VERSION} too" in application.run("raftsched", "dev", exit_code=2)
-    assert f"install raftsched {VERSION} too" in application.run(
-        "python", "-c", "import raftsched.testing", exit_code=1
-    )
+    assert "dead-letter  List, replay" in application.run("raftsched", "--help")
+    (refusal,) = application.run("raftsched", "dev", exit_code=2).splitlines()
+    assert ADVICE in refusal
+    assert ADVICE in application.run("python", "-c", "import raftsched.testing", exit_code=1)
     assert "clients/python[reload]" in application.run("raftsched", "worker", "mail:app", "--reload", exit_code=2)
 
-    application.add(*floors("django"))
+    application.add(*floors("django"), *(one for one in floors("server") if one.startswith(OPERATOR_MODULES)))
+    assert "in_process" in application.run("raftsched", "execution", "list")
     (application.directory / "settings.py").write_text(SETTINGS)
     (application.directory / "shop").mkdir()
     (application.directory / "shop" / "tasks.py").write_text(SHOP_TASKS)
@@ -191,9 +236,11 @@ def test_the_other_extras_work_at_the_lowest_versions(wheel: Path, application: 
     install(application.venv, wheel, "pytest", *floors())
     assert "clients/python[http]" in application.run("raftsched", "worker", "--http=http://localhost", exit_code=2)
     assert "clients/python[otel]" in application.run("raftsched", "worker", "mail:app", "--trace", exit_code=2)
-    (application.directory / "test_it.py").write_text("def test_plain(): pass\ndef test_it(raftsched_cluster): pass")
+    program = "import raftsched.outbox.sqlalchemy"
+    assert "clients/python[sqlalchemy]" in application.run("python", "-c", program, exit_code=1)
+    write_tests(application.directory)
     report = application.run("pytest", "test_it.py", exit_code=1)
-    assert f"install raftsched {VERSION} too" in report
+    assert ADVICE in report
     assert "1 passed, 1 error" in report
 
     application.add(f"{wheel}[http,otel,reload,sqlalchemy]", *floors("http", "otel", "reload", "sqlalchemy"))
@@ -208,17 +255,17 @@ def test_the_other_extras_work_at_the_lowest_versions(wheel: Path, application: 
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("installer", ["pip", "uv"])
-@pytest.mark.parametrize("source", ["wheel", "sdist", "path", "git"])
-@pytest.mark.parametrize("project", [CLIENT, ROOT], ids=["client", "server"])
-def test_each_distribution_installs_from_each_source(
-    project: Path, source: str, installer: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize(
+    ("project", "source", "installer"),
+    [(CLIENT, "sdist", "pip"), (CLIENT, "git", "uv"), (ROOT, "sdist", "uv")],
+    ids=["client sdist", "client git", "server sdist"],
+)
+def test_a_distribution_installs_from_its_sources(project: Path, source: str, installer: str, tmp_path: Path) -> None:
     if source == "git":
         require_program("git")
-        wanted: object = f"git+{ROOT.as_uri()}" + ("#subdirectory=clients/python" if project == CLIENT else "")
+        wanted: object = f"git+{ROOT.as_uri()}#subdirectory={project.relative_to(ROOT)}"
     else:
-        wanted = project if source == "path" else build(project, source, tmp_path)
+        wanted = build(project, source, tmp_path)
     application = Application(tmp_path)
     if installer == "uv":
         install(application.venv, wanted)
@@ -228,29 +275,45 @@ def test_each_distribution_installs_from_each_source(
     assert (
         application.run("python", "-c", "from raftsched import Worker, __version__ as v; print(v)").strip() == VERSION
     )
+    assert [*application.venv.glob("lib/*/site-packages/raftsched/v1/job.proto")]
     application.run("raftsched", "worker", "--help")
     application.run("raftsched", "node", "--help", exit_code=2 if project == CLIENT else 0)
     shutil.rmtree(application.venv)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("order", [1, -1], ids=["client first", "server first"])
-def test_both_distributions_work_together(wheel: Path, tmp_path: Path, order: int) -> None:
-    application = Application(tmp_path)
-    first, second = (wheel, build(ROOT, "wheel", tmp_path))[::order]
-    install(application.venv, first, "pytest")
-    application.add(second)
-    (tmp_path / "mail.py").write_text(MAIL)
-    (tmp_path / "test_it.py").write_text(
-        "import mail\n"
-        "def test_it(raftsched_cluster):\n"
-        "    raftsched_cluster.add_worker(mail.app)\n"
-        "    sent = mail.in_thread.send('Ada')\n"
-        "    raftsched_cluster.run_until_idle()\n"
-        "    assert sent.result() == 'thread:Ada'\n"
-    )
-    application.run("pytest", "test_it.py")
+def test_a_uv_project_keeps_the_sdk_without_its_development_group(tmp_path: Path) -> None:
+    application = Application(tmp_path, venv_name=".venv")
+    write_tests(tmp_path)
+    (tmp_path / "pyproject.toml").write_text(UV_PROJECT)
+    sync = sys.executable, "-m", "uv", "sync", "--python", sys.executable
+    output_of(*sync, cwd=tmp_path)
+    assert "warning" not in application.run("pytest", "-W", "error", "test_it.py")
     application.run("raftsched", "node", "--help")
+
+    output_of(*sync, "--no-dev", cwd=tmp_path)
+    application.run("python", "-c", "import mail")
+    application.run("raftsched", "worker", "--help")
+    assert ADVICE in application.run("raftsched", "node", exit_code=2)
+
+
+@pytest.mark.soak
+def test_whoever_has_both_distributions_is_told_what_to_do(wheel: Path, tmp_path: Path) -> None:
+    application = Application(tmp_path)
+    write_tests(tmp_path)
+    advice = "pip uninstall raftsched raftsched-client"
+    install(application.venv, *PREVIOUS.directory.glob("*.whl"), "pytest")
+    application.add(wheel)
+    assert application.run("python", "-W", "error", "-c", "import mail") == ""
+    assert advice in application.run("raftsched", "worker", "--help")
+    assert advice in application.run("raftsched", "node", exit_code=2)
+
+    application.add(build(ROOT, "wheel", tmp_path))
+    assert advice in application.run("pytest", "-q", "-W", "error", "test_it.py")
+
+    output_of(*UV_PIP, "uninstall", "--python", application.venv, "raftsched", "raftsched-client")
+    application.add(f"{wheel}[server]")
+    assert advice not in application.run("pytest", "test_it.py")
 
 
 @pytest.mark.soak

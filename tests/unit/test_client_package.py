@@ -1,18 +1,19 @@
-"""The distribution raftsched-client: which files it ships, what they import, and the gate in front of the server."""
+"""The distribution raftsched-client: its dependencies, which code needs more, and what a user is then told."""
 
 import ast
+import functools
 import json
 import sys
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from packaging.requirements import Requirement
 
-from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.main import main
+from raftsched.cli.main_group import LazyCommand
 from raftsched.cli.printing.exit_codes import failure_of
 from raftsched.client.errors import PermissionDenied
 from raftsched.common import installation, system
@@ -20,21 +21,26 @@ from tests.released.releases import ROOT
 
 PACKAGE = ROOT / "src" / "raftsched"
 SERVER = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-CLIENT_FILE = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())
-CLIENT = CLIENT_FILE["project"]
-PATTERNS = CLIENT_FILE["tool"]["hatch"]["build"]["hooks"]["custom"]["files"]
+CLIENT = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())["project"]
+COMMANDS = [command for section in main.sections.values() for command in section]
 
 # The distribution of each import whose name differs from it.
 DISTRIBUTIONS = {
     "amqp": "celery",
     "asgiref": "django",
     "billiard": "celery",
+    "dateutil": "python-dateutil",
     "google.protobuf": "protobuf",
     "google.rpc": "googleapis-common-protos",
     "grpc": "grpcio",
+    "grpc_health": "grpcio-health-checking",
+    "grpc_reflection": "grpcio-reflection",
+    "grpc_status": "grpcio-status",
     "kombu": "celery",
     "opentelemetry": "opentelemetry-api",
+    "prometheus_client": "prometheus-client",
     "pydantic_core": "pydantic",
+    "yaml": "pyyaml",
 }
 # The modules that may import an extra's dependencies. Others import these modules only inside `needing_extra`.
 EXTRAS = {
@@ -56,7 +62,6 @@ def module_of(path: Path) -> str:
 
 
 MODULES = {module_of(path): path for path in PACKAGE.rglob("*.py")}
-SHIPPED = {module_of(path) for pattern in PATTERNS for path in PACKAGE.glob(pattern) if path.suffix == ".py"}
 
 
 def unguarded_imports(nodes: list[ast.AST]) -> Iterator[str]:
@@ -83,115 +88,157 @@ def extra_of(module: str) -> str | None:
     return next((extra for extra, prefixes in EXTRAS.items() if module.startswith(prefixes)), None)
 
 
-def is_available(name: str, importer: str) -> bool:
-    """Whether a shipped module can import this dotted name where only raftsched-client is installed."""
-    top, extra = name.partition(".")[0], extra_of(importer)
-    if top == "raftsched":
-        module = name if name in MODULES else name.rpartition(".")[0]
-        return module in SHIPPED and extra_of(module) in (None, extra)
-    declared = {
-        Requirement(one).name for one in CLIENT["dependencies"] + CLIENT["optional-dependencies"].get(extra, [])
-    }
-    distribution = next((found for start, found in DISTRIBUTIONS.items() if f"{name}.".startswith(f"{start}.")), top)
-    return top in sys.stdlib_module_names or distribution in declared or (importer, top) in PLUGINS
+def names_of(requirements: Iterable[str]) -> set[str]:
+    return {Requirement(one).name for one in requirements}
 
 
-def test_the_shipped_modules_import_only_each_other_and_the_declared_dependencies() -> None:
-    missing = [
-        f"{module} imports {name}"
-        for module in sorted(SHIPPED)
-        for name in (module.rpartition(".")[0], *unguarded_imports([*ast.parse(MODULES[module].read_bytes()).body]))
-        if name and not is_available(name, module)
+def distribution_of(name: str) -> str:
+    found = (distribution for start, distribution in DISTRIBUTIONS.items() if f"{name}.".startswith(f"{start}."))
+    return next(found, name.partition(".")[0])
+
+
+@functools.cache
+def imports_of(module: str) -> list[str]:
+    """Returns the module's package and its unguarded imports. For a name in one of our modules, that is the module."""
+    names = [module.rpartition(".")[0], *unguarded_imports([*ast.parse(MODULES[module].read_bytes()).body])]
+    return [
+        name.rpartition(".")[0] if name.startswith("raftsched.") and name not in MODULES else name
+        for name in names
+        if name
     ]
-    assert not missing, "move the code down, or list it in clients/python/pyproject.toml:\n" + "\n".join(missing)
+
+
+@functools.cache
+def declared_for(extra: str | None) -> set[str]:
+    return names_of(CLIENT["dependencies"] + CLIENT["optional-dependencies"].get(extra, []))
+
+
+def missing_imports(modules: Iterable[str], needs: Iterable[str] = ()) -> list[str]:
+    """Lists what these modules import, also indirectly, that raftsched-client and the modules in `needs` lack."""
+    missing, waiting = [], [*modules]
+    seen, added = {*waiting}, {*map(distribution_of, needs)}
+    while waiting:
+        extra = extra_of(importer := waiting.pop())
+        for name in imports_of(importer):
+            if name in MODULES:
+                is_available = extra_of(name) in (None, extra)
+                if name not in seen:
+                    seen.add(name)
+                    waiting.append(name)
+            elif (top := name.partition(".")[0]) in sys.stdlib_module_names or (importer, top) in PLUGINS:
+                continue
+            else:
+                is_available = distribution_of(name) in declared_for(extra) | added
+            if not is_available:
+                missing.append(f"{importer} imports {name}")
+    return missing
+
+
+def test_the_sdk_and_its_adapters_import_only_the_declared_dependencies() -> None:
+    packages = ("raftsched.celery", "raftsched.client", "raftsched.django", "raftsched.outbox", "raftsched.cli.worker")
+    entries = ["raftsched.__main__", "raftsched.pytest_plugin", "raftsched.testing"]
+    assert missing_imports(entries + [module for module in MODULES if module.startswith(packages)]) == []
+
+
+def test_each_command_imports_only_what_it_says_that_it_needs() -> None:
+    def missing(command: LazyCommand) -> list[str]:
+        return missing_imports({f"raftsched.cli.{one.partition(':')[0]}" for one in command.locations}, command.needs)
+
+    assert {command.name: found for command in COMMANDS if (found := missing(command))} == {}
+    assert "raftsched.cli.apply.yaml_reader imports yaml" in missing(LazyCommand("", "apply.command:apply", needs=()))
 
 
 @pytest.mark.parametrize(
-    ("code", "is_allowed"),
+    ("code", "is_noticed"),
     [
-        ("from raftsched.model import limits", True),
-        ("from google.rpc import status_pb2", True),
-        ("with needing_extra('--reload', 'reload'):\n import watchfiles", True),
-        ("require_server('it')\nimport raftsched.api.run", True),
-        ("import raftsched.api.run\nrequire_server('it')", False),
-        ("from raftsched.model import cron", False),
-        ("class A:\n def late(self):\n  if self: import rich.text", False),
-        ("try:\n import numpy\nexcept OSError:\n pass", False),
-        ("import django", False),
-        ("from raftsched.outbox.sqlalchemy import Outbox", False),
+        ("with needing_extra('--reload', 'reload'):\n import numpy", False),
+        ("require_server('it')\nimport numpy", False),
+        ("import numpy\nrequire_server('it')", True),
+        ("class A:\n def late(self):\n  if self: import numpy", True),
+        ("try:\n import numpy\nexcept OSError:\n pass", True),
     ],
 )
-def test_an_import_that_the_client_lacks_is_noticed(code: str, is_allowed: bool) -> None:
-    names = unguarded_imports([*ast.parse(code).body])
-    assert all(is_available(name, "raftsched.client.sync") for name in names) == is_allowed
-
-
-def test_the_client_has_the_whole_sdk_and_none_of_the_server() -> None:
-    whole = ("raftsched.client", "raftsched.django", "raftsched.outbox", "raftsched.cli.worker")
-    assert {module for module in MODULES if module.startswith(whole)} <= SHIPPED
-    server = {"api", "dashboard", "dispatch", "node", "raft", "state", "store"}
-    assert not [
-        path
-        for pattern in PATTERNS
-        for path in PACKAGE.glob(pattern)
-        if server & {*path.relative_to(PACKAGE).parts[:1]}
-    ]
+def test_an_unguarded_import_is_noticed(code: str, is_noticed: bool) -> None:
+    assert ("numpy" in unguarded_imports([*ast.parse(code).body])) == is_noticed
 
 
 def test_the_two_distributions_agree() -> None:
-    for key in ("version", "requires-python", "license", "scripts", "entry-points"):
+    for key in ("requires-python", "license", "scripts", "entry-points"):
         assert CLIENT[key] == SERVER[key]
+    assert CLIENT.get("version") == SERVER.get("version")
     assert (ROOT / "clients" / "python" / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
-    needed = {Requirement(one).name for one in SERVER["dependencies"]}
     for extra, requirements in {"": CLIENT["dependencies"], **CLIENT["optional-dependencies"]}.items():
         if extra in SERVER["optional-dependencies"]:
             assert requirements == SERVER["optional-dependencies"][extra]
         else:
-            assert {Requirement(one).name for one in requirements} <= needed
+            assert names_of(requirements) <= names_of(SERVER["dependencies"])
 
 
-def test_without_metadata_the_files_tell_whether_the_server_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(installation, "version_of", {}.get)
+def test_the_extra_server_adds_exactly_the_servers_dependencies() -> None:
+    extra = CLIENT["optional-dependencies"]["server"]
+    assert extra == [one for one in SERVER["dependencies"] if one not in CLIENT["dependencies"]]
+    assert {*map(distribution_of, installation.SERVER_MODULES)} == names_of(extra) - names_of(CLIENT["dependencies"])
+
+
+def pretend(monkeypatch: pytest.MonkeyPatch, versions: dict[str, str], *missing: str) -> None:
+    """Makes the installation seem to have these distributions, and to lack these modules."""
+    monkeypatch.setattr(installation, "version_of", versions.get)
+    for module in missing:
+        monkeypatch.setitem(sys.modules, module, None)
+
+
+def run(*arguments: str) -> tuple[int, str]:
+    result = CliRunner().invoke(main, arguments)
+    return result.exit_code, result.output
+
+
+@pytest.mark.parametrize("versions", [{}, {installation.CLIENT: "0.6.0"}], ids=["frozen", "client"])
+def test_the_modules_tell_whether_the_server_can_run(monkeypatch: pytest.MonkeyPatch, versions: dict[str, str]) -> None:
+    pretend(monkeypatch, versions)
     installation.require_server("it")
-    monkeypatch.setitem(sys.modules, "raftsched.node", None)
-    with pytest.raises(installation.NotInstalled, match="install raftsched too"):
+    pretend(monkeypatch, versions, "lmdb")
+    with pytest.raises(installation.NotInstalled, match=r"it needs lmdb: .*clients/python\[server\]"):
         installation.require_server("it")
+    assert (run("node", "--help")[0], run("why", "--help")[0]) == (2, 0)
 
 
-@pytest.mark.parametrize("distribution", [installation.SERVER, installation.CLIENT])
-def test_a_refusal_advises_only_an_installed_command(monkeypatch: pytest.MonkeyPatch, distribution: str) -> None:
-    monkeypatch.setattr(installation, "version_of", {distribution: "0.5.0"}.get)
-    advice = failure_of(PermissionDenied("It is refused.")).advice
-    assert ("auth whoami" if distribution == installation.SERVER else "role application") in advice
+@pytest.mark.parametrize(("missing", "advice"), [("lmdb", "auth whoami"), ("rich", "role application")])
+def test_a_refusal_advises_only_a_command_that_runs(monkeypatch: pytest.MonkeyPatch, missing: str, advice: str) -> None:
+    pretend(monkeypatch, {installation.CLIENT: "0.6.0"}, missing)
+    assert advice in failure_of(PermissionDenied("It is refused.")).advice
 
 
 @pytest.mark.parametrize(
     ("platform", "versions", "advice"),
     [
-        ("linux", {"raftsched-client": "0.5.0"}, "install raftsched 0.5.0 too"),
-        ("linux", {"raftsched": "0.5.0", "raftsched-client": "0.6.0"}, "install the same version of both"),
-        ("win32", {"raftsched": "0.5.0"}, "in WSL or in a container"),
-        ("win32", {"raftsched-client": "0.5.0"}, "in WSL or in a container"),
+        ("linux", {"raftsched-client": "0.6.0"}, "install the extra server"),
+        ("linux", {"raftsched": "0.5.0", "raftsched-client": "0.6.0"}, "pip uninstall raftsched raftsched-client"),
+        ("win32", {"raftsched": "0.6.0"}, "in WSL or in a container"),
+        ("win32", {"raftsched-client": "0.6.0"}, "in WSL or in a container"),
     ],
 )
-def test_a_command_that_needs_the_server_says_what_to_install(
+def test_a_command_that_cannot_run_says_once_what_to_install(
     monkeypatch: pytest.MonkeyPatch, platform: str, versions: dict[str, str], advice: str
 ) -> None:
+    assert run("worker", "--help")[0] == 0
     monkeypatch.setattr(system, "IS_WINDOWS", platform == "win32")
-    monkeypatch.setattr(installation, "version_of", versions.get)
-    # The real group keeps the commands that other tests have loaded.
-    group = MainGroup("raftsched", params=main.params, callback=main.callback, context_settings=main.context_settings)
-    group.add_section("All", ["node.command:node"], ["worker.command:worker"])
-
-    def run(*arguments: str) -> tuple[int, str]:
-        result = CliRunner().invoke(group, arguments)
-        return result.exit_code, result.output
-
-    for arguments in (["node"], ["node", "--help"], ["node", "--id=1", "more"]):
+    pretend(monkeypatch, versions, "rich")
+    refused = [[command.name] for command in COMMANDS if command.name not in ("host", "worker")]
+    for arguments in (*refused, ["node", "--help"], ["node", "--id=1", "more"]):
         code, output = run(*arguments)
-        assert (code, advice in output) == (2, True), output
+        assert (code, output.count(advice), output.count("\n")) == (2, 1, 1), output
     for arguments in (["--json", "node"], ["node", "--json"]):
         assert advice in json.loads(run(*arguments)[1])["error"]["message"]
-    assert "node    Needs the server" in run("--help")[1]
     assert run("worker", "--help")[0] == 0
-    assert run("nod")[0] == 2
+    typed = {"_RAFTSCHED_COMPLETE": "bash_complete", "COMP_WORDS": "raftsched job cr", "COMP_CWORD": "2"}
+    assert CliRunner().invoke(main, env=typed).output.strip() == ""
+
+
+def test_a_command_warns_if_both_distributions_are_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+    pretend(monkeypatch, {installation.SERVER: "0.6.0", installation.CLIENT: "0.6.0"})
+    warning = "warning: raftsched 0.6.0 and raftsched-client 0.6.0 are both installed"
+    assert run("worker", "--help")[1].startswith(warning)
+    code, output = run("schedule", "next", "@daily", "--json")
+    assert (code, output.count(warning)) == (0, 1), output
+    # With --json, a failure prints nothing but its document.
+    assert json.loads(run("schedule", "next", "never", "--json")[1])["error"]

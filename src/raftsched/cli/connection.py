@@ -1,4 +1,4 @@
-"""The options of every command that calls a cluster (--node, --timeout, --json), and the client that they configure.
+"""Turns the options of a command that calls a cluster (--node, --timeout, --json) into a client.
 
 The options may appear before the subcommand (`raftsched --json job list`) or after it. A command is decorated with
 `connects` or `connects_to_read`, and receives the merged values as a Connection.
@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import grpc
 
+from raftsched.cli.connection_options import connection_options
 from raftsched.cli.parsing import input_warnings, scope
-from raftsched.cli.parsing.values import ADDRESS, DURATION, NON_EMPTY, ListOption
+from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
@@ -26,8 +27,6 @@ from raftsched.client.transport.addresses import DEFAULT_NODES
 from raftsched.client.transport.tls import TlsFiles
 
 DEFAULT_TIMEOUT_MS = 10_000
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 request_id_option = click.option(
     "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands act once."
@@ -95,39 +94,6 @@ def warnings_shown(*, as_json: bool) -> Iterator[None]:
     finally:
         failover.logger.removeHandler(handler)
         token.logger.removeHandler(about_token)
-
-
-def connection_options(function: F, *, envvar: str | None = None) -> F:
-    """Adds --node, --timeout and --json to the main group or to a command.
-
-    Only the main group passes `envvar`, so that --node anywhere on the command line overrides the environment.
-    """
-    function = click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")(
-        function
-    )
-    function = click.option(
-        "--timeout",
-        "timeout_ms",
-        type=DURATION,
-        metavar="DURATION",
-        help="Time to keep trying before giving up.  [default: 10s]",
-    )(function)
-    return node_option(function, envvar=envvar)
-
-
-def node_option(function: F, *, envvar: str | None = None) -> F:
-    """Adds only --node."""
-    return click.option(
-        "--node",
-        "nodes",
-        cls=ListOption,
-        type=ADDRESS,
-        multiple=True,
-        envvar=envvar,
-        metavar="HOST:PORT",
-        help="Address of a node; repeat for several.  [default: RAFTSCHED_NODES, separated by blanks or commas, else "
-        "the nodes of raftsched dev]",
-    )(function)
 
 
 def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None, as_json: bool = False) -> Connection:

@@ -1,18 +1,46 @@
-"""Finds out which distribution is installed, and says what to install for a feature that is missing.
+"""Finds out what is installed, and says what to install for a feature whose dependencies are missing.
 
-`raftsched` has all files of this package. `raftsched-client`, which clients/python builds, has those that an
-application needs. If both are installed, the later installation has overwritten the files that they share.
+The distributions `raftsched` and `raftsched-client` have the same files. The first always installs the server's
+dependencies, and the second only with its extra `server`. An environment should have just one of them, because
+uninstalling either deletes the files of both.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from importlib.util import find_spec
 
-from raftsched.common import system
-
 SERVER = "raftsched"
 CLIENT = "raftsched-client"
+
+# The top-level modules that the extra `server` adds to the dependencies of the SDK.
+SERVER_MODULES = (
+    "aiohttp",
+    "cryptography",
+    "dateutil",
+    "grpc_health",
+    "grpc_reflection",
+    "grpc_status",
+    "icalendar",
+    "lmdb",
+    "numpy",
+    "prometheus_client",
+    "pysyncobj",
+    "rich",
+    "tzdata",
+    "uvloop",
+    "watchfiles",
+    "xxhash",
+    "yaml",
+    "yarl",
+)
+# Most commands only call a cluster and print its response, and these modules suffice for them.
+OPERATOR_MODULES = ("rich", "tzdata")
+
+_KEEP_ONE = (
+    f"keep only one: run pip uninstall {SERVER} {CLIENT}, and install either {SERVER} or {CLIENT}[server]. In a uv "
+    f"project, depend on {CLIENT}[server] instead of {SERVER}, and run uv sync --reinstall-package {CLIENT}"
+)
 
 
 class NotInstalled(ImportError):
@@ -22,7 +50,7 @@ class NotInstalled(ImportError):
 @cache
 def version_of(distribution: str) -> str | None:
     """Returns None if the distribution is not installed."""
-    # The import is lazy, so that a worker starts without it.
+    # The import is lazy, so that importing the SDK does not pay for it.
     from importlib import metadata
 
     try:
@@ -31,29 +59,40 @@ def version_of(distribution: str) -> str | None:
         return None
 
 
+def warning_about_both() -> str:
+    """Says what to do if both distributions are installed; empty otherwise."""
+    if (client := version_of(CLIENT)) and (server := version_of(SERVER)):
+        return (
+            f"{SERVER} {server} and {CLIENT} {client} are both installed. They own the same files, so removing either "
+            f"breaks the other; {_KEEP_ONE}"
+        )
+    return ""
+
+
 def require_server(feature: str) -> None:
     """Raises NotInstalled unless the server's code can run here. Call it before importing any of that code."""
     if obstacle := obstacle_to_server():
         raise NotInstalled(f"{feature} {obstacle}")
 
 
-def obstacle_to_server() -> str:
-    """Returns why the server's code cannot run here, as the end of a sentence; empty if it can."""
-    server, client = version_of(SERVER), version_of(CLIENT)
+def obstacle_to_server(modules: Sequence[str] = SERVER_MODULES) -> str:
+    """Returns why code that imports these modules of the server cannot run, as the end of a sentence; empty if it can.
+
+    None of the modules is imported.
+    """
+    # The import is lazy, because it loads asyncio, and every run of pytest imports this module.
+    from raftsched.common import system
+
     if system.IS_WINDOWS:
         return f"needs the server, which does not run on Windows: install {SERVER} in WSL or in a container"
-    # A frozen or copied installation has no metadata, so only its files tell.
-    if not server and (client or find_spec("raftsched.node") is None):
-        wanted = f"{SERVER} {client}" if client else SERVER
+    server, client = version_of(SERVER), version_of(CLIENT)
+    if server and client and server != client:
         return (
-            f"needs the server, and only {CLIENT} is installed: install {wanted} too, as in "
-            "pip install /path/to/the/clone"
+            f"cannot run, because {SERVER} {server} and {CLIENT} {client} have overwritten each other's files; "
+            f"{_KEEP_ONE}"
         )
-    if client and client != server:
-        return (
-            f"cannot run, because {SERVER} {server} and {CLIENT} {client} have overwritten each other's files: "
-            "install the same version of both"
-        )
+    if not server and (missing := [name for name in modules if find_spec(name) is None]):
+        return _needs(" and ".join(missing) if len(missing) <= 2 else "the server's dependencies", "server")
     return ""
 
 
@@ -63,7 +102,9 @@ def needing_extra(feature: str, extra: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        project = "/path/to/the/clone" if version_of(SERVER) else "/path/to/the/clone/clients/python"
-        raise NotInstalled(
-            f"{feature} needs {error.name}: install the extra {extra}, as in pip install '{project}[{extra}]'"
-        ) from error
+        raise NotInstalled(f"{feature} {_needs(str(error.name), extra)}") from None
+
+
+def _needs(missing: str, extra: str) -> str:
+    project = "/path/to/the/clone" if version_of(SERVER) else "/path/to/the/clone/clients/python"
+    return f"needs {missing}: install the extra {extra}, as in pip install '{project}[{extra}]'"

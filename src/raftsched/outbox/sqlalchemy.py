@@ -10,18 +10,15 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
-import sqlalchemy as sql
-from sqlalchemy.orm import Session, scoped_session
-
 from raftsched.client.errors import InvalidField
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
+from raftsched.common.installation import needing_extra
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX, schedule_row
-from raftsched.outbox.sqlalchemy_checks import check_transaction
 from raftsched.outbox.table import (
     CLAIM_LENGTH,
     HANDLER_LENGTH,
@@ -32,6 +29,12 @@ from raftsched.outbox.table import (
     new_rows,
     row_request_id,
 )
+
+with needing_extra("raftsched.outbox.sqlalchemy", "sqlalchemy"):
+    import sqlalchemy as sql
+    from sqlalchemy.orm import Session, scoped_session
+
+    from raftsched.outbox.sqlalchemy_checks import check_transaction
 
 if TYPE_CHECKING:
     # This part of SQLAlchemy needs greenlet, which blocking applications may lack.

@@ -103,7 +103,7 @@ def _public_client() -> ssl.SSLContext:
 
 def parsed_leaf(pair: KeyPair) -> "x509.Certificate | None":
     """Returns the parsed leaf, or None if only OpenSSL's more lenient parser accepts it, or the parser is missing."""
-    # A client uses the library only to add a date to a failure's message, so raftsched-client does not depend on it.
+    # A client uses the library only to add a date to a failure's message, so the SDK does not depend on it.
     try:
         from cryptography import x509
     except ModuleNotFoundError:

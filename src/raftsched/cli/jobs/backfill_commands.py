@@ -5,7 +5,8 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, F, connects, connects_to_read
+from raftsched.cli.connection import Connection, connects, connects_to_read
+from raftsched.cli.connection_options import F
 from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, ZONE, WholeNumber

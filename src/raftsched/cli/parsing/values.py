@@ -15,7 +15,6 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.parsing.amounts import read_count, read_duration_ms
-from raftsched.client.transport.addresses import split_addresses
 from raftsched.model import zones
 from raftsched.model.errors import InvalidField
 
@@ -130,7 +129,12 @@ class ListOption(click.Option):
     """A repeatable option whose environment variable separates the values by blanks or commas."""
 
     def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
-        return split_addresses(self.resolve_envvar_value(ctx) or "") or None
+        if not (value := self.resolve_envvar_value(ctx)):
+            return None
+        # The import is lazy, because it loads protobuf, which `raftsched --help` does not need.
+        from raftsched.client.transport.addresses import split_addresses
+
+        return split_addresses(value) or None
 
 
 def enum_choice(kind: type[StrEnum]) -> Keyword:

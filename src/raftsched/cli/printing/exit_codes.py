@@ -15,8 +15,9 @@ from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
 from raftsched.client.transport.network import OTHER_HOST_ADVICE, is_for_other_host
 from raftsched.common import masking
-from raftsched.common.installation import NotInstalled, obstacle_to_server
+from raftsched.common.installation import OPERATOR_MODULES, NotInstalled, obstacle_to_server
 
+# `main.py` explains these codes in `raftsched --help`.
 OK = 0
 ERROR = 1
 USAGE = 2
@@ -27,17 +28,6 @@ UNAVAILABLE = 5
 INTERRUPTED = 130
 
 EXIT_CODES_HELP = "See `raftsched --help` for the exit codes."
-EXIT_CODES_TABLE = """\b
-Exit codes:
-  0  success
-  1  some items were refused, the work of --wait has failed, or an error
-     that is not listed below
-  2  wrong usage, or a value that the cluster does not allow
-  3  no such job, name, execution, backfill, workflow, calendar or node
-  4  conflict with the current state, such as a taken name, a reused
-     request id, a running or finished job, or a calendar in use
-  5  no node reachable, no quorum, or overloaded: try again
-"""
 
 _EXIT_CODES: tuple[tuple[type[errors.RaftschedError], int], ...] = (
     (errors.InvalidField, USAGE),
@@ -156,7 +146,7 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
-    if isinstance(error, errors.PermissionDenied) and obstacle_to_server():
+    if isinstance(error, errors.PermissionDenied) and obstacle_to_server(OPERATOR_MODULES):
         # `raftsched auth` cannot run here.
         advice = "use a token with the role application for the worker's namespace and queues"
     if isinstance(error, errors.Unavailable) and is_for_other_host(error.message):

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import click
 
-from raftsched.cli.connection import Connection, chosen_connection, node_option
+from raftsched.cli.connection import Connection, chosen_connection
+from raftsched.cli.connection_options import node_option
 from raftsched.cli.parsing.input_warnings import exposed_secret
 from raftsched.cli.parsing.values import DURATION, HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
