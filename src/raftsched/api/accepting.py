@@ -4,7 +4,7 @@ grpc.aio asks gRPC's core for one call at a time, and needs several iterations o
 has long iterations, and would accept a few dozen calls a second. All others would expire in gRPC's queue, where
 admission control cannot see them.
 
-This overrides private methods of AioServer (server.pyx.pxi), and so applies only to the known versions of grpcio.
+This overrides private methods of AioServer (server.pyx.pxi), so grpc_release.py limits the releases of grpcio.
 """
 
 import asyncio
@@ -14,16 +14,12 @@ from typing import Any
 
 import grpc
 
-from raftsched.api.event_loop import is_known_grpc
-
 ACCEPTED_AT_ONCE = 128
 _cygrpc: Any = import_module("grpc._cython.cygrpc")
 
 
 def new_server(**arguments: Any) -> grpc.aio.Server:
     """Like `grpc.aio.server`."""
-    if not is_known_grpc():
-        return grpc.aio.server(**arguments)
     original, _cygrpc.AioServer = _cygrpc.AioServer, _BatchingServer
     try:
         return grpc.aio.server(**arguments)
@@ -68,7 +64,7 @@ class _BatchingServer(_cygrpc.AioServer):  # type: ignore[misc]
         return call
 
     def _make_request_call_future(self, method: bytes | None) -> Any:
-        """Newer versions of grpcio call this in place of `_request_call`."""
+        """From 1.84 on, grpcio calls this in place of `_request_call`."""
         if method is not None or self._arrived.empty():
             return super()._make_request_call_future(method)
         call, future = self._arrived.get_nowait(), _Arrived()

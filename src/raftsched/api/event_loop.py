@@ -10,26 +10,19 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-import grpc
 import uvloop
 
 from raftsched.api.grpc_threads import GrpcThreads
 
-# The newest grpcio whose callback is known to handle the whole queue (`_handle_events` in completion_queue.pyx.pxi).
-# With a later one, the loop is an ordinary one, and so is the server of accepting.py.
-NEWEST_KNOWN_GRPC = 1, 86
+# The callback is private, so grpc_release.py limits the releases of grpcio.
 _CALLBACK = "PollerCompletionQueue._handle_events"
 _MOST_WAKEUPS = 4_096
-
-
-def is_known_grpc() -> bool:
-    return tuple(map(int, grpc.__version__.split(".")[:2])) <= NEWEST_KNOWN_GRPC
 
 
 class NodeEventLoop(uvloop.Loop):
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         name = getattr(getattr(callback, "func", None), "__qualname__", "")
-        if name == _CALLBACK and is_known_grpc():
+        if name == _CALLBACK:
             super().add_reader(fd, _handle_all, fd, callback, GrpcThreads())
         else:
             super().add_reader(fd, callback, *args)

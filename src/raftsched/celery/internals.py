@@ -1,7 +1,8 @@
 """The adapter's use of those parts of Celery that its manual does not promise to keep.
 
-A new release of Celery is supported once this file has been checked against it, and Celery's own tests pass; see
-docs/testing.md. A process that only sends does not import this file, but sender_internals.py.
+A new release of Celery is supported once this file has been checked against it, and both tests/unit/private_apis and
+Celery's own tests pass; see docs/testing.md. A process that only sends does not import this file, but
+sender_internals.py.
 """
 
 import logging
@@ -15,6 +16,7 @@ from typing import Any
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import Celery, Task, beat, signals, states
 from celery.backends.base import DisabledBackend
+from celery.concurrency.asynpool import AsynPool
 from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 
@@ -54,8 +56,8 @@ def revoke_memory_s() -> float:
 
 def pool_slots(consumer: WorkerConsumer) -> int:
     """Returns how many tasks the pool can run at once now. A process that is still starting does not count."""
-    ready = getattr(getattr(consumer.pool, "_pool", None), "_all_inqueues", None)
-    return pool_size(consumer) if ready is None else min(len(ready), pool_size(consumer))
+    pool, size = consumer.pool._pool, pool_size(consumer)
+    return min(len(pool._all_inqueues), size) if isinstance(pool, AsynPool) else size
 
 
 def pool_size(consumer: WorkerConsumer) -> int:

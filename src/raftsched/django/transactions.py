@@ -15,9 +15,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Protocol
 
+import django
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.dummy.base import DatabaseWrapper as DummyConnection
 from django.db.transaction import Atomic, get_connection
+
+from raftsched.common.private_apis import require_private_names
 
 logger = logging.getLogger(__name__)
 
@@ -205,7 +209,25 @@ def simulated_commits() -> Iterator[None]:
 
 @functools.cache
 def install() -> None:
-    """Wraps Django's methods, once per process."""
+    """Wraps Django's methods, once per process. Raises NotInstalled if Django lacks what this module reads."""
+    require = functools.partial(
+        require_private_names,
+        feature="raftsched.django",
+        library=f"Django {django.__version__}",
+        advice="pip install 'django>=5.2,<6.2'",
+    )
+    require(Atomic(None, savepoint=True, durable=False), ["_from_testcase"])
+    require(
+        DummyConnection({}),
+        [
+            "atomic_blocks",
+            "closed_in_transaction",
+            "commit_on_exit",
+            "in_atomic_block",
+            "needs_rollback",
+            "run_on_commit",
+        ],
+    )
     _wrap(Atomic, "__enter__", _enter_block)
     _wrap(Atomic, "__exit__", _exit_block)
     _wrap(BaseDatabaseWrapper, "savepoint", _savepoint)
@@ -349,6 +371,7 @@ def _transaction_of(connection: BaseDatabaseWrapper) -> Transaction | None:
 
 
 def _is_from_test(block: Atomic) -> bool:
+    # An application's subclass may skip the constructor that sets the flag.
     return getattr(block, "_from_testcase", False)
 
 

@@ -29,9 +29,7 @@ async def echo_all() -> list[bytes]:
 
 
 def test_the_loop_recognizes_the_installed_grpcio_and_completes_every_call() -> None:
-    """If this passes with a grpcio that is newer than NEWEST_KNOWN_GRPC, read its callback, and raise that constant."""
     with (
-        mock.patch.object(event_loop, "NEWEST_KNOWN_GRPC", (2, 0)),
         mock.patch.object(event_loop, "_handle_all", wraps=event_loop._handle_all) as handle_all,
         asyncio.Runner(loop_factory=event_loop.NodeEventLoop) as runner,
     ):
@@ -48,8 +46,7 @@ async def test_calls_that_have_queued_are_accepted_together() -> None:
         return request
 
     methods = {"note": grpc.unary_unary_rpc_method_handler(note)}
-    with mock.patch.object(event_loop, "NEWEST_KNOWN_GRPC", (2, 0)):
-        server = accepting.new_server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
+    server = accepting.new_server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     with grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:

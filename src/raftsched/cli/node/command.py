@@ -194,6 +194,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         configure_logging(settings.get("log_format", "text"), level, node=config.node_id)
         for warning in (*warnings, *unknown_variables(os.environ, node)):
             logger.warning("%s", warning)
+        _require_verified_grpc()
         try:
             with claimed(config.data_dir, config.node_id, config.cluster_id):
                 _run(config)
@@ -217,6 +218,13 @@ def _recovery_advice(data_dir: Path) -> str:
         "again (docs/operating/corruption.md). If others stop with the same error, or this is the only node, do not "
         f"repair: run raftsched salvage FILE --data {data_dir}, and restore that backup (docs/operating/salvage.md)"
     )
+
+
+def _require_verified_grpc() -> None:
+    # The check precedes the import of the server, which fails in other ways with a grpcio that does not fit.
+    from raftsched.api.grpc_release import require_verified
+
+    require_verified()
 
 
 def _run(config: NodeConfig) -> None:

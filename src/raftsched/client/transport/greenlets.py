@@ -69,11 +69,20 @@ def give_grpc_a_native_thread() -> None:
     """Patches gRPC to run the poller of grpc.aio in a real thread.
 
     The poller blocks in C indefinitely, so as a greenlet it would stop all other greenlets and timers. gRPC has no
-    setting for this; see PollerCompletionQueue in its completion_queue.pyx.pxi.
+    setting for this; see PollerCompletionQueue in its completion_queue.pyx.pxi. Raises NotInstalled if it differs.
     """
-    names = vars(sys.modules[_CYGRPC])
-    if names.get("threading") is threading:
-        names["threading"] = _ThreadingForGrpc()
+    from raftsched.common.private_apis import require_private_names
+
+    cygrpc: Any = sys.modules[_CYGRPC]
+    require_private_names(
+        cygrpc,
+        ("threading", "PollerCompletionQueue._poll_wrapper"),
+        feature="a client under gevent",
+        library=f"grpcio {sys.modules['grpc'].__version__}",
+        advice="pip install 'grpcio==1.86.*'",
+    )
+    if cygrpc.threading is threading:
+        cygrpc.threading = _ThreadingForGrpc()
 
 
 def native_event_loop() -> asyncio.AbstractEventLoop:
