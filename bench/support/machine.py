@@ -12,8 +12,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bench.support.measure import percentiles_ms
 from raftsched.version import VERSION
+
+from bench.support.measure import percentiles_ms
 from tests.cluster.processes import ROOT
 
 FLUSHES = 50
