@@ -4,13 +4,14 @@ As for a user, the dependencies are the newest that the artifact allows. Every j
 """
 
 import shutil
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from raftsched.client import SyncClient
 from tests.artifacts.build import Artifacts
-from tests.cluster.processes import free_ports
+from tests.cluster.processes import Process, free_ports
 from tests.cluster.systems.computer import Computer
 from tests.conformance.builds import readme_commands, shell
 from tests.containers.kubernetes import CORE, control_plane
@@ -37,8 +38,9 @@ def use_each(artifacts: Artifacts, scratch: Path) -> Iterator[str]:
     (port,) = free_ports(1)
     node = f"127.0.0.1:{port}"
     server = _python_project(scratch / "server", node, artifacts.wheel("raftsched"))
-    with _running(server, "dev", "--nodes=1", f"--base-port={port}"):
-        with SyncClient([node], timeout_s=2 * DEADLINE_S) as sdk:
+    with _running(server, "dev", "--nodes=1", f"--base-port={port}") as dev:
+        until(lambda: _listens(dev, port), "the node listens", 2 * DEADLINE_S)
+        with SyncClient([node], timeout_s=DEADLINE_S) as sdk:
             sdk.demand("default")
         _run_task(server, artifacts.version)
         yield "raftsched runs a node and a task"
@@ -61,14 +63,20 @@ def _python_project(directory: Path, node: str, *wanted: object) -> Computer:
 
 
 @contextmanager
-def _running(project: Computer, *arguments: str) -> Iterator[None]:
+def _running(project: Computer, *arguments: str) -> Iterator[Process]:
     """Runs the installed command during the block, and requires a clean exit."""
     with project.running("venv/bin/raftsched", *arguments) as process:
         try:
-            yield
+            yield process
         finally:
             exit_code = process.terminate(DEADLINE_S)
         assert exit_code == 0, f"raftsched {arguments[0]} ended with status {exit_code}"
+
+
+def _listens(process: Process, port: int) -> bool:
+    process.require_alive()
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def _run_task(project: Computer, version: str) -> None:

@@ -18,6 +18,7 @@ import pytest
 
 from raftsched.client import SyncClient
 from raftsched.common.installation import OPERATOR_MODULES
+from tests.artifacts.version import version_in
 from tests.cluster.harness import Cluster
 from tests.programs import require_program
 from tests.released.releases import PREVIOUS, ROOT, install, lowest, output_of, pip_of
@@ -25,7 +26,7 @@ from tests.waiting import until
 
 CLIENT = ROOT / "clients" / "python"
 PROJECT = tomllib.loads((CLIENT / "pyproject.toml").read_text())["project"]
-VERSION = PROJECT["version"]
+VERSION = version_in(ROOT)
 MAX_PACKAGES = 15
 ADVICE = "clients/python[server]"
 UV_PIP = (sys.executable, "-m", "uv", "pip")

@@ -165,7 +165,7 @@ def test_an_unguarded_import_is_noticed(code: str, is_noticed: bool) -> None:
 def test_the_two_distributions_agree() -> None:
     for key in ("requires-python", "license", "scripts", "entry-points"):
         assert CLIENT[key] == SERVER[key]
-    assert CLIENT.get("version") == SERVER.get("version")
+    assert CLIENT["dynamic"] == ["version"]
     assert (ROOT / "clients" / "python" / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
     for extra, requirements in {"": CLIENT["dependencies"], **CLIENT["optional-dependencies"]}.items():
         if extra in SERVER["optional-dependencies"]:
