@@ -1,32 +1,52 @@
 """Generates the pages of the Python API reference. They list the exported names, and mkdocstrings renders each one."""
 
-import enum
 import importlib
 import json
 import pkgutil
+import re
 import shutil
 from pathlib import Path
 
-from repository_files import ROOT
+from repository_files import DOCS, ROOT
+
+from raftsched import client
 
 _MODULES = {"Testing": "raftsched.testing", "Outbox": "raftsched.outbox"}
 _SDK = "raftsched.client"
-_SDK_PAGES = ("Client", "SyncClient", "Workers and tasks", "Values and functions", "Enums", "Errors")
+# This section of docs/reference.md opens the first page, which then documents the SDK's names in its first table.
+_OVERVIEW_HEADING = "## The Python SDK\n\n"
+# The pages of the other names, each with its modules below raftsched.client. Exceptions go to the last page.
+_GROUPS = {
+    "Client": "async_client",
+    "SyncClient": "sync",
+    "Handlers and senders": "attempt context tasks tracing worker",
+    "Jobs and schedules": "backfills ensured forecasts policies schedules values workflow_values",
+    "Runs and searches": "bulk_actions explanations filters journals outputs progress runs searches",
+    "Monitoring": "alerts cluster_values events handler_stats health queues",
+    "Access and audit": "access audit tls",
+    "Keys and broadcasts": "broadcasts key_values",
+    "Errors": "",
+}
 # These names open their page. The others follow in alphabetical order.
-_FIRST = ("Worker", "Task", "Sent", "Context", "JobSpec", "RaftschedError")
+_FIRST = ("JobSpec", "Job", "Execution")
 # These classes get public members from bases that are not exported. Any other class links to its bases instead.
 _WITH_INHERITED_MEMBERS = ("Client", "Worker")
 
 
 def pages() -> dict[str, str]:
-    paths: dict[str, list[str]] = {title: [] for title in _SDK_PAGES}
-    sdk = importlib.import_module(_SDK)
-    for name in dict.fromkeys([*_FIRST, *sorted(sdk.__all__)]):
-        paths[_sdk_page_of(name, getattr(sdk, name))].append(f"{_SDK}.{name}")
+    overview = (DOCS / "reference.md").read_text(encoding="utf-8").partition(_OVERVIEW_HEADING)[2]
+    essentials = [name for name in re.findall(r"`(\w+)`", overview.split("\n\n")[1]) if name in client.__all__]
+    paths = {"Essentials": [f"{_SDK}.{name}" for name in essentials], **{title: [] for title in _GROUPS}}
+    for name in dict.fromkeys([*_FIRST, *sorted({*client.__all__} - {*essentials})]):
+        paths[_group_of(name)].append(f"{_SDK}.{name}")
     for title, module in _MODULES.items():
         paths[title] = [f"{module}.{name}" for name in importlib.import_module(module).__all__]
     paths["Outbox"].append("raftsched.outbox.sqlalchemy.Outbox")
-    return {f"reference/python/{title.lower().replace(' ', '-')}.md": _page(title, paths[title]) for title in paths}
+    introductions = {"Essentials": _linked(overview)}
+    return {
+        f"reference/python/{title.lower().replace(' ', '-')}.md": _page(title, introductions.get(title), listed)
+        for title, listed in paths.items()
+    }
 
 
 def copy_source(directory: Path) -> None:
@@ -37,21 +57,31 @@ def copy_source(directory: Path) -> None:
     (directory / "raftsched" / "__init__.py").touch()
 
 
-def _sdk_page_of(name: str, value: object) -> str:
-    if name in _SDK_PAGES:
-        return name
-    if _is_error(value):
+def _group_of(name: str) -> str:
+    if _is_error(getattr(client, name)):
         return "Errors"
-    if isinstance(value, enum.EnumType):
-        return "Enums"
-    if getattr(value, "__module__", "").startswith((f"{_SDK}.worker", f"{_SDK}.tasks", f"{_SDK}.context")):
-        return "Workers and tasks"
-    return "Values and functions"
+    parts = {*client._MODULE_OF[name].split(".")}
+    for title, modules in _GROUPS.items():
+        if parts.intersection(modules.split()):
+            return title
+    raise SystemExit(f"add the module of {name} to _GROUPS in {__file__}")
 
 
-def _page(title: str, paths: list[str]) -> str:
+def _linked(text: str) -> str:
+    """Links each class and method that the text names, such as `Task.send`, to its documentation."""
+
+    def link(name: re.Match[str]) -> str:
+        package = _SDK if name[2] in client.__all__ else _MODULES["Testing"]
+        return f"[{name[0]}][{package}.{name[1]}]"
+
+    return re.sub(r"`(([A-Z]\w+)[.\w]*)`", link, text)
+
+
+def _page(title: str, introduction: str | None, paths: list[str]) -> str:
     modules = " or ".join(dict.fromkeys(f"`{path.rpartition('.')[0]}`" for path in paths))
-    return f"# {title}\n\nImport these names from {modules}.\n\n" + "\n".join(map(_directive, paths))
+    return f"# {title}\n\n{introduction or f'Import these names from {modules}.'}\n\n" + "\n".join(
+        map(_directive, paths)
+    )
 
 
 def _directive(path: str) -> str:

@@ -5,6 +5,7 @@ import functools
 import graphlib
 import importlib.metadata
 import importlib.util
+import inspect
 import re
 import shutil
 import subprocess
@@ -16,6 +17,8 @@ from typing import Any
 
 import pytest
 
+from raftsched.client import Client, Worker
+from raftsched.client.threadless import ThreadlessClient
 from raftsched.common.moved import MOVED
 from tests.unit.pages import is_ours
 
@@ -259,6 +262,38 @@ def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]
     worker = {module for module in sdk if module.split(".")[2] == "worker"}
     assert worker
     assert not [f"{module} imports {imported}" for module in sdk - worker for imported in import_graph[module] & worker]
+
+
+# The files below client/ that define the clients and Worker, and the wrappers of the internal interface.
+CLIENTS_OWN_CODE = re.compile(
+    r"client/(calls/\w+|async_client|sync|threadless|tasks/app|worker/app|internal/\w*rpc|worker/internals)\.py"
+)
+# Other objects' private names that a client has too.
+SAME_PRIVATE_NAMES = {
+    "celery/internals.py": {"_pool"},
+    "client/attempt/family.py": {"_request_id"},
+    "client/tasks/task.py": {"_request_id", "_releasable_id"},
+    "client/tasks/named_schedules.py": {"_with_time_zone"},
+    "client/worker/tasks.py": {"_run"},
+}
+
+
+def test_only_the_internal_interface_uses_the_private_names_of_the_clients() -> None:
+    """`_releasable_id` and `_with_time_zone` pass in tasks/, because their class `Origin` exists only for tasks."""
+    private = {
+        name
+        for kind in (Client, ThreadlessClient, Worker)
+        for base in kind.__mro__[:-1]
+        for name in re.findall(r"(?:\bself\.|\bdef )(_[a-z]\w*)", inspect.getsource(base))
+    }
+    assert {"_mutate", "_client", "_asend", "_handlers"} <= private
+    found = []
+    for path in own_python_files(*(f"src/raftsched/{top}" for top in ("client", *LAYERS[: LAYERS.index("api")]))):
+        if CLIENTS_OWN_CODE.fullmatch(file := str(path.relative_to(PACKAGE))):
+            continue
+        used = re.findall(r"(?<!\bself)(?<!\bcls)(?<!super\(\))\.(_[a-z]\w*)", path.read_text())
+        found += [f"{file}: {name}" for name in private.intersection(used) - SAME_PRIVATE_NAMES.get(file, set())]
+    assert not found, "use or extend the interface in client/internal/"
 
 
 def is_literal_offset(node: ast.AST) -> bool:

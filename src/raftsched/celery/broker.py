@@ -30,7 +30,10 @@ from raftsched.client.errors import (
     Unavailable,
     UnknownName,
 )
-from raftsched.client.tasks.connection import Calls, Connected, Part
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.blocking_rpc import Calls
+from raftsched.client.internal.client_rpc import ClientRpc
+from raftsched.client.tasks.connection import Connected, Part
 from raftsched.client.transport.failover import Limit, limited
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
@@ -127,7 +130,7 @@ class Broker:
             jobs.downgrade(request)
         while True:
             try:
-                created = self._call(lambda client: client._create(request, id_only=True), ClientPart, is_patient=True)
+                created = self._call(lambda client: ClientRpc(client).create(request), ClientPart, is_patient=True)
             except NodeTooOld:
                 if not jobs.downgrade(request):
                     raise
@@ -154,7 +157,7 @@ class Broker:
     def write_keys(self, writes: "Sequence[KeyWrite]", writer: "Writer | None" = None) -> "list[SetStatus | None]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
-        return self._call(lambda client: client._write_keys(writes, writer), KeyValueCalls, is_patient=True)
+        return self._call(lambda client: ClientRpc(client).write_keys(writes, writer), KeyValueCalls, is_patient=True)
 
     def read_keys(self, keys: Sequence[str] | Mapping[str, int], wait_s: float = 0.0) -> "dict[str, KeyValue]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls
@@ -173,7 +176,7 @@ class Broker:
                 return await client.read_keys(versions, wait=wait_s)
 
         try:
-            return self._cluster._call(read, KeyValueCalls)
+            return AppRpc(self._cluster).call(read, KeyValueCalls)
         except Unavailable as error:
             raise BrokerUnavailable(str(error)) from error
 
@@ -245,7 +248,7 @@ class Broker:
         deadline_s, has_warned = time.monotonic() + TASK_PATIENCE_S, False
         while True:
             try:
-                return self._cluster._send(calls, part=part)
+                return AppRpc(self._cluster).send(calls, part=part)
             except (Unavailable, DisksNearlyFull) as error:
                 if not (is_patient and is_in_task() and time.monotonic() < deadline_s):
                     if isinstance(error, DisksNearlyFull):
@@ -261,7 +264,7 @@ broker_for = cache(Broker)
 
 
 async def _who_am_i(client: ClientPart) -> WhoAmIResponse:
-    return await client._call(lambda stubs: stubs.access.WhoAmI, WhoAmIRequest())
+    return await ClientRpc(client).call(lambda stubs: stubs.access.WhoAmI, WhoAmIRequest())
 
 
 def is_in_task() -> bool:

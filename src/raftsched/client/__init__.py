@@ -1,16 +1,18 @@
-"""The Python SDK of raftsched: a client to register jobs, and a worker that runs them.
+"""The Python SDK of raftsched. An application defines tasks, sends them as jobs, and runs them in workers.
 
-    async with Client(["host:7101"]) as client:
-        job = await client.create("reports.nightly", cron="0 2 * * *", time_zone="Europe/Berlin")
+    app = Worker()
 
-`SyncClient` has the same methods, for programs without an event loop. A worker:
+    @app.task
+    def welcome(name: str) -> str:
+        return f"hello, {name}"
 
-    app = Worker(["host:7101"])
+    sent = welcome.send("Ada")  # or: await welcome.asend("Ada")
+    print(sent.result())
 
-    @app.handler("reports.nightly")
-    async def nightly(context, payload): ...
+`raftsched worker MODULE:app` runs the tasks. Start reading at `Worker`, `Task`, `Sent` and `Context`; docs/reference.md
+lists the dozen names that most applications need. A method blocks, and its twin with the prefix `a` is awaited.
 
-    app.run()
+The asyncio `Client` and the blocking `SyncClient` manage jobs and the cluster, and create jobs for any handler.
 
 Import every public name from this package. Values are defined in `types/`, the methods of Client in `calls/`, protobuf
 conversions in `messages/`, and connections in `transport/`. The module paths of earlier releases keep working.

@@ -42,6 +42,10 @@ class ThreadlessClient(SyncClient):
         return cls(SocketPool(client._client._pool.target), client.namespace, client._timeout_s, lambda: client)
 
     @property
+    def pool(self) -> SocketPool:
+        return self._pool
+
+    @property
     def uses_grpc(self) -> bool:
         return self._pool.needs_grpc
 

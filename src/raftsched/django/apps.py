@@ -7,6 +7,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from raftsched.client.flows import transactions
 from raftsched.client.transport.addresses import chosen_addresses
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
 from raftsched.django.schedules import check_time_zones, derived_application
@@ -29,13 +30,14 @@ class RaftschedConfig(AppConfig):
         chosen = settings()
         app.addresses = chosen_addresses(chosen.nodes)
         app.namespace = chosen.namespace
-        if chosen.application:
-            app.application, app._derived_application = chosen.application, ""
-        elif not app.application:
-            app.application = app._derived_application = derived_application()
-        app._packages = tuple(config.name for config in apps.get_app_configs())
-        app._time_zone = chosen.time_zone.key if chosen.time_zone else ""
-        app._setting_without = setting_without
+        internals = WorkerInternals(app)
+        if chosen.application or not app.application:
+            internals.name_application(chosen.application or derived_application(), is_derived=not chosen.application)
+        internals.join_framework(
+            packages=tuple(config.name for config in apps.get_app_configs()),
+            time_zone=chosen.time_zone.key if chosen.time_zone else "",
+            setting_without=setting_without,
+        )
         app.concurrency = chosen.concurrency
         app.max_jobs_per_process = chosen.max_jobs_per_process or app.max_jobs_per_process
         app.max_memory = chosen.max_memory or app.max_memory

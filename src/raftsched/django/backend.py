@@ -17,11 +17,14 @@ from raftsched.client.errors import (
     NodeTooOld,
     UnknownName,
 )
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.internal.stored_jobs import unregistered_job
 from raftsched.client.messages import removed
 from raftsched.client.messages.convert import job_message
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.types.values import Job, RetryPolicy
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django import task_runs
 from raftsched.django.application import app
 from raftsched.django.task_api import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultDoesNotExist, signals
@@ -57,7 +60,7 @@ class RaftschedBackend(BaseTaskBackend):
             task_runs.register(task)
         except InvalidField as error:
             raise InvalidTask(error.message) from error
-        app._add_queue(task.queue_name)
+        WorkerInternals(app).add_queue(task.queue_name)
 
     def enqueue(self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
         """Sends the task's job; inside `atomic()`, at the commit. The signal `task_enqueued` is sent at once."""
@@ -101,7 +104,7 @@ class RaftschedBackend(BaseTaskBackend):
         lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
         lookup.created_by.namespace, lookup.created_by.request_id = app.namespace, job_name(result_id)
         try:
-            app._call(lambda client: client._call(lambda stubs: stubs.jobs.GetJob, lookup))
+            AppRpc(app).call(lambda client: ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, lookup))
         except (JobNotFound, NodeTooOld, InvalidField) as error:
             # A node that does not know this lookup has no tombstones either.
             if removed.has_succeeded(error) and (task := task_runs.task_of(error.metadata["handler"])):

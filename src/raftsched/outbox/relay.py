@@ -31,6 +31,7 @@ import threading
 import uuid
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import NamedTuple
 
 from raftsched.client.calls.create_together import ScopedKey, key_waves
@@ -48,6 +49,7 @@ from raftsched.client.errors import (
     Unauthenticated,
     Unavailable,
 )
+from raftsched.client.internal.blocking_rpc import BlockingRpc
 from raftsched.client.internal.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
@@ -281,7 +283,7 @@ class Relay:
             earlier = () if signal.lookup.id else self._claimed_before(row.id, {row.handler})
             error = self._send_jobs([one for one in earlier if creates_receiver(one, signal)]).error
             if error is None:
-                self._client._run(signal.deliver(self._client._client))
+                BlockingRpc(self._client).run(signal.deliver)
         except RaftschedError as refusal:
             error = refusal
         return self._settle([row], {row: error} if error else {}, {})
@@ -320,7 +322,7 @@ class Relay:
                     logger.warning(_REPLACED, earlier.id, row.id, earlier.error)
             if (error := blocked.get(key)) is None:
                 try:
-                    self._client._run(deliver_change(request_of(row), self._client._client))
+                    BlockingRpc(self._client).run(partial(deliver_change, request_of(row)))
                 except RaftschedError as refusal:
                     error = refusal
             done = self._settle([row], {row: error} if error else {}, blocked)
@@ -334,7 +336,7 @@ class Relay:
             return _Round(0, None)
         if (error := blocked.get(key)) is None:
             try:
-                self._client._run(deliver_deferred(cancel_of(row), self._client._client))
+                BlockingRpc(self._client).run(partial(deliver_deferred, cancel_of(row)))
             except RaftschedError as refusal:
                 error = refusal
         return self._settle([row], {row: error} if error else {}, blocked)

@@ -22,6 +22,7 @@ from raftsched.client.transport import stand_in
 from raftsched.client.transport.loop_thread import LoopThread
 from raftsched.client.types.values import Job
 from raftsched.client.worker.app import Worker
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.output import copy_logs, copy_prints
 from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.channel import LocalChannel
@@ -114,9 +115,9 @@ class LocalCluster:
         require(worker, Worker, "worker")
         if not worker.has_handlers:
             raise InvalidField("has no handlers: import the modules that register them first", field="worker")
-        worker._check_for_serving()
+        WorkerInternals(worker).check_for_serving()
         if worker not in self._workers:
-            if worker._has_schedules:
+            if WorkerInternals(worker).has_schedules:
                 worker.register_schedules()
             self._workers.append(worker)
 
@@ -190,7 +191,7 @@ class LocalCluster:
         if asyncio._get_running_loop() is not None and not self._is_working:
             raise RuntimeError("an asynchronous test awaits arun_one, arun_until_idle or aadvance")
         with self._work_loop(until, only_one) as work_loop, ExitStack() as stack:
-            if any(worker._hooks.start or worker._hooks.stop for worker in self._workers):
+            if any(one.hooks.start or one.hooks.stop for one in map(WorkerInternals, self._workers)):
                 hooks = self._runner.run(self._run_start_hooks())
                 stack.callback(lambda: self._runner.run(hooks.aclose()))
             while call := self._on_node(work_loop.next_call()):
@@ -218,7 +219,7 @@ class LocalCluster:
         """Runs the workers' start hooks. Closing the returned stack runs the stop hooks."""
         async with AsyncExitStack() as stack:
             for worker in self._workers:
-                await stack.enter_async_context(worker._hooks.running())
+                await stack.enter_async_context(WorkerInternals(worker).hooks.running())
             return stack.pop_all()
 
     @contextmanager
@@ -241,7 +242,9 @@ class LocalCluster:
     def _warn_of_unserved(self, ran: list[Ran]) -> None:
         """Warns of attempts in a queue that the application's settings leave without a worker in production."""
         for handler, queue in dict.fromkeys((one.handler, one.queue) for one in ran):
-            settings = [worker._setting_without(queue) for worker in self._workers if queue in worker.queues]
+            settings = [
+                WorkerInternals(worker).setting_without(queue) for worker in self._workers if queue in worker.queues
+            ]
             if settings and all(settings):
                 text = f"{handler} ran in the queue {queue!r}, which {settings[0]} lacks"
                 warnings.warn(f"{text}: in production it waits for a worker with --queue", RuntimeWarning, stacklevel=4)

@@ -19,6 +19,7 @@ from raftsched.client.transport import blocking
 from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.output import keeping_output
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
@@ -96,7 +97,9 @@ class WorkerSession:
 
     async def open(self) -> None:
         worker = self._worker
-        hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.hello_names)
+        hello = worker_pb2.Hello(
+            worker=worker.name, queues=worker.queues, handlers=WorkerInternals(worker).handlers.hello_names
+        )
         hello.accepts_large_payloads = hello.claims_starts = True
         check_hello(hello)
         self._node.core.skips_deferred_work = True
@@ -106,7 +109,7 @@ class WorkerSession:
         self._session = _LastingSession(
             welcome.welcome,
             opened_s=time.monotonic(),
-            handlers=_Relayed(worker._handlers, self),
+            handlers=_Relayed(WorkerInternals(worker).handlers, self),
             pool=self._pool,
             choose_route=lambda _avoid: self,
             on_flush=lambda: None,

@@ -23,6 +23,7 @@ from raftsched.celery.beat.ticks import Ticks
 from raftsched.celery.options import Options
 from raftsched.client import Client, Context, RaftschedError, Retention, TlsFiles, Worker
 from raftsched.client.errors import JobFailed, JobNotFound, NodeTooOld
+from raftsched.client.worker.internals import WorkerInternals
 
 logger = logging.getLogger(__name__)
 
@@ -72,8 +73,7 @@ class BeatLease:
 
         It reads the clock itself. After a freeze, the caller may run before the thread has noticed the lapse.
         """
-        holder, link = self._holder, self._worker._link
-        session = link.session if link else None
+        holder, session = self._holder, WorkerInternals(self._worker).session
         is_renewed = session is not None and time.monotonic() < session.stop_at_s
         return holder.token if holder and is_renewed and holder.stop_reason is None else None
 

@@ -15,6 +15,7 @@ from raftsched.client import Client, Context, JobSpec, RaftschedError, Snooze, W
 from raftsched.client.errors import JobFinished, JobRunning
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.schedules import DENIED_ROUND_S, Registrar
+from raftsched.client.worker.internals import WorkerInternals
 
 logger = logging.getLogger(__name__)
 
@@ -84,7 +85,7 @@ class Ticks:
         )
         self._declaring = main if isinstance(main, DeclaringWorker) else self._worker
         # `run` logs a refusal itself. The SDK's message would say that the whole worker has stopped.
-        self._worker._is_in_run = True
+        WorkerInternals(self._worker).leave_errors_to_caller()
         # The latest unreported tick of each schedule. If a blocked worker gets its tick back, the outcome is here.
         self._questions: dict[str, _Question] = {}
         self._takes_ticks = True

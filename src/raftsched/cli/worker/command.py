@@ -21,6 +21,7 @@ from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_worker import ShellWorker
 from raftsched.client import InvalidField, Worker, enable_tracing
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
 from raftsched.client.worker.session_records import default_directory
@@ -249,7 +250,7 @@ def worker(
 
 def _register_schedules(app: Worker) -> None:
     # Run a worker's startup checks first, so that an application that cannot start does not change the schedules.
-    app._check_for_serving()
+    WorkerInternals(app).check_for_serving()
     lines = [f"{effect.name}: {effect.outcome.lower().replace('_', ' ')}" for effect in app.register_schedules()]
     click.echo("\n".join(lines) or "the application has no schedules")
 

@@ -5,6 +5,7 @@ from typing import Any
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
@@ -65,18 +66,11 @@ class ChildCalls(ClientPart):
         up to 64 KiB. Safe to repeat: the call returns False if the signal had this value already. Raises SignalConflict
         if it has another value, and JobNotFound.
         """
-        return await self._signal(signal_request(name, value, **key_fields(job, self.namespace)))
+        return await ClientRpc(self).signal(signal_request(name, value, **key_fields(job, self.namespace)))
 
     async def signal_execution(self, execution_id: int, name: str, value: Any = None) -> bool:
         """Works like `signal`, for one execution, such as that of a recurring job. Raises ExecutionNotFound."""
-        return await self._signal(signal_request(name, value, execution_id=execution_id))
-
-    async def _signal(self, request: child_pb2.SignalJobRequest) -> bool:
-        response = await self._pool.call(
-            lambda stubs: stubs.children.SignalJob, request, timeout_s=self._timeout_s, mutates=True
-        )
-        self._index = max(self._index, response.index)
-        return not response.existed
+        return await ClientRpc(self).signal(signal_request(name, value, execution_id=execution_id))
 
 
 def _child_value(child: child_pb2.Child) -> Child:

@@ -1,7 +1,7 @@
 """The base class of Client's mixins, which sends their requests.
 
 It also provides read-your-writes consistency: it tracks the highest Raft index that the client has seen, and each read
-asks the node to wait for that index.
+asks the node to wait for that index. Code outside the client reaches these methods through `client/internal/`.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable

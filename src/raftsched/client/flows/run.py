@@ -33,6 +33,7 @@ from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.step_errors import is_partial
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry
@@ -396,10 +397,8 @@ def checking() -> Iterator[None]:
 async def _send(request: Message, client: "Client") -> Any:
     method = type(request).__name__.removesuffix("Request")
     if isinstance(request, dedup_pb2.ClaimRequest | dedup_pb2.CompleteRequest):
-        response = await client._keys.call(lambda stubs: getattr(stubs.dedup, method), request)
-        client._index = max(client._index, response.index)
-        return response
+        return await ClientRpc(client).change_key(lambda stubs: getattr(stubs.dedup, method), request)
     if isinstance(request, child_pb2.ListChildrenRequest):
         # The same client has read the journal and made the handler's waits, so this read sees all that those have seen.
-        request.read.CopyFrom(client._read(False))
-    return await client._call(lambda stubs: getattr(stubs.children, method), request)
+        request.read.CopyFrom(ClientRpc(client).read_options(False))
+    return await ClientRpc(client).call(lambda stubs: getattr(stubs.children, method), request)

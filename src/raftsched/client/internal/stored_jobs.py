@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import ScopedKey, create_together, scoped_key
 from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.internal.blocking_rpc import BlockingRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.sync import SyncClient
@@ -45,7 +46,7 @@ def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> li
     creations = [_creation(*request) for request in requests]
     outage: RaftschedError | None = None
     try:
-        client._run(create_together(client._client, [one for one in creations if not one.is_final]))
+        BlockingRpc(client).run(lambda inner: create_together(inner, [one for one in creations if not one.is_final]))
     except RaftschedError as error:
         outage = error
     return [None if one.response is not None else one.error or outage for one in creations]

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 from raftsched.client.calls.part import Change, ClientPart, Page
 from raftsched.client.errors import NodeTooOld
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import assign, build
 from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import rest_of_timeout
@@ -33,8 +34,8 @@ async def id_of(client: ClientPart, job: int | str, *, linearizable: bool, names
     if not isinstance(job, str):
         return job
     key = key_fields(job, namespace or client.namespace)
-    request = build(job_pb2.GetJobRequest, **key, read=client._read(linearizable))
-    response = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    request = build(job_pb2.GetJobRequest, **key, read=ClientRpc(client).read_options(linearizable))
+    response = await ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, request)
     return response.job.id
 
 
@@ -72,13 +73,13 @@ def _pages_of_job(
 
     async def by_name() -> AsyncIterator[Page]:
         request.job_id = await id_of(client, job, linearizable=linearizable)
-        async for page in client._pages(method, request, linearizable):
+        async for page in ClientRpc(client).pages(method, request, linearizable):
             yield page
 
     if isinstance(job, str):
         return by_name()
     assign(request, "job_id", job)
-    return client._pages(method, request, linearizable)
+    return ClientRpc(client).pages(method, request, linearizable)
 
 
 def pages_with_predecessors(
@@ -100,7 +101,7 @@ def pages_with_predecessors(
         else:
             named.job_name.CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
         try:
-            async for page in client._pages(method, named, linearizable):
+            async for page in ClientRpc(client).pages(method, named, linearizable):
                 yield page
         except NodeTooOld:
             if named.page_token:

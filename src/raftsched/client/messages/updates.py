@@ -12,6 +12,7 @@ from google.protobuf.field_mask_pb2 import FieldMask
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import EtagMismatch, IdempotencyConflict, InvalidField, NodeTooOld
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.convert import job_message
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.transport import blocking
@@ -142,7 +143,7 @@ async def _job_if_already_updated(client: ClientPart, request: job_pb2.UpdateJob
 
 
 async def _send(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
-    response = await client._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
+    response = await ClientRpc(client).mutate(lambda stubs: stubs.jobs.UpdateJob, request)
     return response.job
 
 

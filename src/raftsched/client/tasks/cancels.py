@@ -16,6 +16,8 @@ from raftsched.client.errors import (
     NodeTooOld,
     Unavailable,
 )
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.tasks.own_jobs import job_of_task
 from raftsched.client.tasks.sending import Origin, Sender
@@ -51,7 +53,7 @@ class CancelByKey:
     async def rehearse(self, client: "Client") -> tuple[int, ...]:
         request = job_pb2.CancelJobsByKeyRequest(dry_run=True)
         request.MergeFrom(self.request)
-        return tuple((await client._call(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
+        return tuple((await ClientRpc(client).call(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,14 +112,14 @@ class OutgoingCancel:
             if isinstance(sender, CancelSender) and sender.defers_cancels():
                 found: tuple[int, ...] = ()
                 try:
-                    found = self.origin._send(self.cancel.rehearse)
+                    found = AppRpc(self.origin).send(self.cancel.rehearse)
                 except Unavailable as error:
                     logger.warning(_UNREHEARSED, self.cancel.handler, error)
                 if sender.defer_cancel(self):
                     return found
         except (CannotCallHere, NodeTooOld) as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
-        return self.origin._call(self.cancel.deliver)
+        return AppRpc(self.origin).call(self.cancel.deliver)
 
     async def asubmit(self, sender: Sender | None) -> tuple[int, ...]:
         """The awaitable form of `submit`."""
@@ -126,14 +128,14 @@ class OutgoingCancel:
             if isinstance(sender, CancelSender) and await sender.adefers_cancels():
                 found: tuple[int, ...] = ()
                 try:
-                    found = await self.origin._asend(self.cancel.rehearse)
+                    found = await AppRpc(self.origin).asend(self.cancel.rehearse)
                 except Unavailable as error:
                     logger.warning(_UNREHEARSED, self.cancel.handler, error)
                 if await sender.adefer_cancel(self):
                     return found
         except (CannotCallHere, NodeTooOld) as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
-        return await self.origin._acall(self.cancel.deliver)
+        return await AppRpc(self.origin).acall(self.cancel.deliver)
 
 
 @runtime_checkable

@@ -3,13 +3,14 @@
 import contextlib
 import math
 import os
-from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import ClientClosed, InvalidField, RaftschedError
+from raftsched.client.internal.blocking_rpc import BlockingRpc, Calls
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.transport import blocking, request_ids, stand_in
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from raftsched.client.threadless import ThreadlessClient
 
 T = TypeVar("T")
-Calls = Callable[["Client"], Coroutine[Any, Any, T]]
 # The base class of Client that has all methods that some calls use, or None. The whole Client takes long to import.
 Part = type[ClientPart] | None
 
@@ -58,8 +58,8 @@ class _Route:
             self.pool = SocketPool(Target(addresses, credentials, token=token))
             self._timeout_s, send_timeout_s = _TIMEOUT_S, _SEND_TIMEOUT_S
         else:
-            self.pool, self._namespace = self.client._pool, source.namespace
-            self._timeout_s = send_timeout_s = source._timeout_s
+            self.pool, self._namespace = self.client.pool, source.namespace
+            self._timeout_s = send_timeout_s = BlockingRpc(source).timeout_s
         # The send timeout, unless the application sets one.
         self.send_timeout_s = _timeout_from_environment() or send_timeout_s
         self.breaker = CircuitBreaker()
@@ -81,12 +81,12 @@ class _Route:
 
     def run(self, calls: Calls[T], part: Part = None) -> T:
         if part is None or self.pool.needs_grpc:
-            return self.client._run(self._fork_safe(calls, self.client._client))
+            return BlockingRpc(self.client).run(partial(self._fork_safe, calls))
         return blocking.run(calls(self._new(part)))
 
     async def arun(self, calls: Calls[T], part: Part = None) -> T:
         if part is None or self.pool.needs_grpc:
-            return await self.client._arun(partial(self._fork_safe, calls))
+            return await BlockingRpc(self.client).arun(partial(self._fork_safe, calls))
         if part not in (parts := self._loop_parts.get()):
             parts[part] = self._new(part)
         return await blocking.on_loop(calls(parts[part]))
@@ -99,8 +99,8 @@ class _Route:
         try:
             return await calls(client)
         finally:
-            if isinstance(self.source, tuple) and client._pool.target.needs_grpc:
-                await client._pool.disconnect()
+            if isinstance(self.source, tuple) and ClientRpc(client).pool.target.needs_grpc:
+                await ClientRpc(client).pool.disconnect()
 
 
 class Connected:
@@ -181,14 +181,14 @@ class Connected:
             raise
 
     def _open_route(self) -> _Route:
-        if (assigned := self._assigned_client) is not None and assigned._closed:
+        if (assigned := self._assigned_client) is not None and BlockingRpc(assigned).is_closed:
             raise ClientClosed
         return self._current_route()
 
     def _current_route(self) -> _Route:
         assigned, route = self._assigned_client, self._route
         source = assigned or (self._connection(), self.namespace)
-        if route is None or route.source != source or (route.pool._closed and assigned is None):
+        if route is None or route.source != source or (route.pool.is_closed and assigned is None):
             route = self._route = _Route(source)
         return route
 

@@ -10,6 +10,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
+from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.tasks.cancels import OutgoingCancel, deliver_deferred
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Outgoing
@@ -34,9 +35,9 @@ def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, Ra
         for outgoing in consecutive:
             try:
                 if isinstance(outgoing, OutgoingSignal):
-                    outgoing.origin._send(outgoing.addressed().deliver)
+                    AppRpc(outgoing.origin).send(outgoing.addressed().deliver)
                 elif isinstance(outgoing, OutgoingCancel):
-                    outgoing.origin._send(partial(deliver_deferred, outgoing.cancel))
+                    AppRpc(outgoing.origin).send(partial(deliver_deferred, outgoing.cancel))
                 else:
                     outgoing.deliver()
             except RaftschedError as error:
@@ -63,7 +64,7 @@ def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, Raftsche
 
     outage = RaftschedError()
     try:
-        sends[0].origin._send(create)
+        AppRpc(sends[0].origin).send(create)
     except RaftschedError as error:
         outage = error
     failed = []

@@ -12,6 +12,8 @@ from typing import Any, Generic, ParamSpec, Protocol, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import CannotCallHere, InvalidField
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.tasks.body import Body
@@ -110,10 +112,10 @@ class OutgoingSchedule:
 
     async def asubmit(self, sender: Sender | None) -> None:
         if not ((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self)):
-            await self.origin._asend(partial(deliver_change, self.request), part=ClientPart)
+            await AppRpc(self.origin).asend(partial(deliver_change, self.request), part=ClientPart)
 
     def deliver(self) -> None:
-        self.origin._send(partial(deliver_change, self.request), part=ClientPart)
+        AppRpc(self.origin).send(partial(deliver_change, self.request), part=ClientPart)
 
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
         """Returns the sender if it can defer the change. Refuses one that would hold back sends, but not schedules."""
@@ -131,9 +133,9 @@ class OutgoingSchedule:
 async def deliver_change(request: apply_pb2.ApplyRequest, client: ClientPart) -> None:
     """Makes the change. A request without an id gets one, which a retry then reuses."""
     if not request.request_id:
-        request.request_id = client._request_id(None, may_write_nothing=True)
+        request.request_id = ClientRpc(client).request_id(None, may_write_nothing=True)
     try:
-        await client._mutate(lambda stubs: stubs.apply.Apply, request)
+        await ClientRpc(client).mutate(lambda stubs: stubs.apply.Apply, request)
     except InvalidField as error:
         with_task_name(error, ["job"])
         raise

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import TYPE_CHECKING
 
 from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build
@@ -130,7 +131,7 @@ class Registrar:
             for job in request.jobs:
                 # The token may have no role in this namespace.
                 job.ClearField("namespace")
-            await client._call(lambda stubs: stubs.apply.ReportSchedules, request)
+            await ClientRpc(client).call(lambda stubs: stubs.apply.ReportSchedules, request)
         except RaftschedError as error:
             logger.debug("the cluster has not taken the report about the schedules: %s", error)
             return not error.retryable
@@ -149,7 +150,7 @@ class Registrar:
         if with_tasks:
             request.tasks.CopyFrom(self._task_set(client.namespace))
         try:
-            response = await client._call(
+            response = await ClientRpc(client).call(
                 lambda stubs: stubs.apply.SyncSchedules, request, _SCHEDULE_S * len(request.tasks.jobs)
             )
         except InvalidField as error:

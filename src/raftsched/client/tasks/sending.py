@@ -11,6 +11,8 @@ from typing import Protocol
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import IdempotencyConflict, RaftschedError
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
@@ -46,17 +48,17 @@ class Outgoing:
 
     def deliver(self) -> None:
         """Registers the jobs with their application's client, and sets `job_ids`."""
-        self.job_ids = self.origin._send(self._create, self.request_id, ClientPart)
+        self.job_ids = AppRpc(self.origin).send(self._create, self.request_id, ClientPart)
         request_ids.succeeded(self.request_id)
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
-        self.job_ids = await self.origin._asend(self._create, self.request_id, ClientPart)
+        self.job_ids = await AppRpc(self.origin).asend(self._create, self.request_id, ClientPart)
         request_ids.succeeded(self.request_id)
 
     async def _create(self, client: ClientPart) -> Sequence[int]:
         if len(self.specs) == 1:
-            create = partial(client._create, id_only=True)
+            create = ClientRpc(client).create
             response = await create_on_any_release(client, create, self._single_request(client))
             self.merged = {0} if response.merged else set()
             return [response.job.id]
@@ -82,7 +84,7 @@ class Outgoing:
         self, client: ClientPart, batch: job_pb2.BatchCreateJobsRequest, first: int
     ) -> Sequence[int]:
         """Registers the jobs of the specs from the position `first` on, and returns their ids."""
-        call = partial(client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
+        call = partial(ClientRpc(client).mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
         send = partial(create_on_any_release, client, call)
         try:
             response = await send(batch)

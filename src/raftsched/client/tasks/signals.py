@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from raftsched.client.errors import JobNotFound
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import removed
 from raftsched.client.messages.fields import build, checked_request_id
 from raftsched.client.messages.names import key_fields
@@ -27,7 +29,7 @@ class Signal:
         lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
         lookup.MergeFrom(self.lookup)
         try:
-            job = (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
+            job = (await ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, lookup)).job
         except JobNotFound as error:
             if not (removed.has_succeeded(error) and removed.is_of_handler(error, self.handler)):
                 raise
@@ -36,7 +38,7 @@ class Signal:
             raise JobNotFound(f"The task {self.handler} has no job {job.id}.", metadata={"job_id": str(job.id)})
         request = child_pb2.SignalJobRequest(id=job.id)
         request.MergeFrom(self.request)
-        return await client._signal(request)
+        return await ClientRpc(client).signal(request)
 
 
 class OutgoingSignal:
@@ -71,10 +73,10 @@ class OutgoingSignal:
         )
 
     def deliver(self) -> bool:
-        return self.origin._call(self.addressed().deliver)
+        return AppRpc(self.origin).call(self.addressed().deliver)
 
     async def adeliver(self) -> bool:
-        return await self.origin._acall(self.addressed().deliver)
+        return await AppRpc(self.origin).acall(self.addressed().deliver)
 
 
 @runtime_checkable

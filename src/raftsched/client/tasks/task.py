@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeV
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import InvalidField
+from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.fields import build, checked_request_id, require
@@ -315,27 +316,27 @@ class Sent(Generic[R_co]):
         Raises JobFailed if the job ends without a result, and WaitTimeout after `timeout`. Raises ResultRemoved if the
         job has succeeded, but its return value is no longer stored.
         """
-        return self._task.decode_result(self._outgoing.origin._call(self._waiting(timeout)))
+        return self._task.decode_result(AppRpc(self._outgoing.origin).call(self._waiting(timeout)))
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:  # noqa: ASYNC109
         """The awaitable form of `result`, for any event loop."""
-        return self._task.decode_result(await self._outgoing.origin._acall(self._waiting(timeout)))
+        return self._task.decode_result(await AppRpc(self._outgoing.origin).acall(self._waiting(timeout)))
 
     def state(self) -> JobState:
         """Returns the job's current state."""
-        return self._outgoing.origin._call(self._job).state
+        return AppRpc(self._outgoing.origin).call(self._job).state
 
     async def astate(self) -> JobState:
         """The awaitable form of `state`."""
-        return (await self._outgoing.origin._acall(self._job)).state
+        return (await AppRpc(self._outgoing.origin).acall(self._job)).state
 
     def progress(self) -> Progress | None:
         """Returns the latest progress that the job has reported, or None."""
-        return self._outgoing.origin._call(self._progress)
+        return AppRpc(self._outgoing.origin).call(self._progress)
 
     async def aprogress(self) -> Progress | None:
         """The awaitable form of `progress`."""
-        return await self._outgoing.origin._acall(self._progress)
+        return await AppRpc(self._outgoing.origin).acall(self._progress)
 
     def cancel(self) -> None:
         """Cancels the job and its descendants. Safe to repeat. Raises JobFinished if nothing is left to cancel.

@@ -14,6 +14,7 @@ from typing import TypeVar, cast
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import duration_value, set_time, time_value
 from raftsched.client.messages.task_payloads import attached_rules, has_rules
@@ -81,7 +82,7 @@ async def _create_with_any_delays(
 async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -> AsyncIterator[None]:
     """Limits a call's follow-up requests to the rest of its timeout. Raises DeadlineExceeded."""
     try:
-        async with blocking.timeout(began_s + client._timeout_s - blocking.now_s()):
+        async with blocking.timeout(began_s + ClientRpc(client).timeout_s - blocking.now_s()):
             yield
     except TimeoutError as timeout:
         blocking.reraise_if_from_application(timeout)
@@ -118,8 +119,8 @@ async def _create_with_times(
 
 async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
     """Reads the job linearizably. Raises JobNotFound."""
-    request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
-    response = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    request = job_pb2.GetJobRequest(id=job_id, read=ClientRpc(client).read_options(True))
+    response = await ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, request)
     return response.job
 
 

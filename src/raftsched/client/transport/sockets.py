@@ -71,7 +71,7 @@ class SocketPool(NodePool):
         # The semaphores for reads and for writes.
         self._loop_slots = LoopLocal(lambda: [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)])
         self._blocking_slots = [Slots(_BLOCKING_CONNECTIONS) for _ in range(2)]
-        self._closed = False
+        self.is_closed = False
 
     @property
     def needs_grpc(self) -> bool:
@@ -79,7 +79,7 @@ class SocketPool(NodePool):
         return stand_in.current is not None or self.target.needs_grpc
 
     def enter_loop(self) -> None:
-        if self._closed:
+        if self.is_closed:
             raise ClientClosed
 
     async def call(
@@ -100,7 +100,7 @@ class SocketPool(NodePool):
 
     async def close(self) -> None:
         """Closes the idle connections, and each other one when its call ends."""
-        self._closed = True
+        self.is_closed = True
         await self.disconnect()
 
     async def disconnect(self) -> None:
@@ -183,7 +183,7 @@ class SocketPool(NodePool):
                 self._close_idle(began_s)
             raise
         finally:
-            if is_healthy and channel.connection.is_idle and not channel.is_streaming and not self._closed:
+            if is_healthy and channel.connection.is_idle and not channel.is_streaming and not self.is_closed:
                 self._idle.append((stubs, channel, blocking.now_s()))
             elif not (is_healthy and channel.is_streaming):
                 channel.connection.close()

@@ -1,11 +1,10 @@
 """Claims the start of an attempt whose job has `at_most_once`, before its handler is called: rule W52."""
 
 import time
-from functools import partial
 
-from raftsched.client.async_client import Client
 from raftsched.client.context import Context
 from raftsched.client.errors import LeaseOver, RaftschedError
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.v1 import dedup_pb2
@@ -23,7 +22,7 @@ async def claim_start(block: HeldLeaseBlock, index: int, context: Context) -> No
     while index not in block.claimed:
         context.raise_if_cancelled()
         try:
-            await block.require_calls().ask(partial(Client._claim, request=request))
+            await block.require_calls().ask(lambda client: ClientRpc(client).claim(request))
             block.claimed.add(index)
         except LeaseOver:
             block.session.lose_lease(block, index)

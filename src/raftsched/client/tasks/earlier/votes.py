@@ -34,6 +34,7 @@ from raftsched.client.errors import (
     RaftschedError,
     UnknownName,
 )
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.filters import job_filter
 from raftsched.client.tasks.earlier import labels
@@ -343,10 +344,10 @@ async def _next_recurring(client: "Client") -> list[Job]:
         filter=job_filter({"recurring": True}, client.namespace),
         order=job_pb2.JOB_ORDER_NEXT_RUN,
         page_size=_SEARCH_PAGE_SIZE,
-        read=client._read(True),
+        read=ClientRpc(client).read_options(True),
     )
     try:
-        page = await client._call(lambda stubs: stubs.jobs.ListJobs, request)
+        page = await ClientRpc(client).call(lambda stubs: stubs.jobs.ListJobs, request)
     except (UnknownName, NodeTooOld):
         return []
     return [convert.job_value(job) for job in page.jobs]
@@ -356,7 +357,7 @@ async def _last_pause_note(client: "Client", name: str) -> str | None:
     """Returns the note if, by the audit trail, the last job of this name was paused and not resumed. Otherwise None."""
     request = audit_pb2.ListAuditRecordsRequest(filter=audit_pb2.AuditFilter(namespace=client.namespace, job_name=name))
     with contextlib.suppress(JobNotFound, UnknownName, NodeTooOld):
-        async for page in client._pages(lambda stubs: stubs.audit.ListAuditRecords, request, True):
+        async for page in ClientRpc(client).pages(lambda stubs: stubs.audit.ListAuditRecords, request, True):
             for record in page.records:
                 verb = record.action.partition(".")[2]
                 if verb.startswith("pause"):

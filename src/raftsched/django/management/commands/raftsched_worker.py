@@ -13,6 +13,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from raftsched.cli.main import main
 from raftsched.cli.worker.command import worker
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.common.process_one import exit_at_sigterm
 from raftsched.django.application import app
 from raftsched.django.outbox import relay
@@ -78,7 +79,7 @@ def _register_django_tasks() -> None:
         if isinstance(backend, RaftschedBackend):
             register_imported()
             for queue in sorted(backend.queues):
-                app._add_queue(queue)
+                WorkerInternals(app).add_queue(queue)
 
 
 def _arguments(options: dict[str, Any]) -> list[str]:
