@@ -25,7 +25,7 @@ _GROUPS = {
     "Monitoring": "alerts cluster_values events handler_stats health queues",
     "Access and audit": "access audit tls",
     "Keys and broadcasts": "broadcasts key_values",
-    "Errors": "",
+    "Errors": "errors",
 }
 # These names open their page. The others follow in alphabetical order.
 _FIRST = ("JobSpec", "Job", "Execution")
