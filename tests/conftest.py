@@ -37,6 +37,11 @@ def _own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    # Hypothesis looks for the owner of its own generator with `gc.get_referrers`, which cannot see frozen objects.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Freezes the garbage collector's objects after test collection.

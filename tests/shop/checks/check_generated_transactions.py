@@ -110,7 +110,7 @@ class Program:
 
     def savepoint(self, depth):
         alias = self.random.choice(ALIASES)
-        savepoint_id = transaction.savepoint(alias)
+        savepoint_id = transaction.get_connection(alias).savepoint()
         # A savepoint stays valid after a rollback to it.
         for _ in range(self.random.randint(1, 2)):
             self.steps(depth)

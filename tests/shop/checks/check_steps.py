@@ -71,7 +71,7 @@ class Steps:
                         ctx.step("block", write)
                         fail()
                 ctx.step("block", write)
-                savepoint = transaction.savepoint()
+                savepoint = transaction.get_connection().savepoint()
                 ctx.step("manual", write)
                 if ctx.attempt == 1:
                     transaction.savepoint_rollback(savepoint)

@@ -300,7 +300,7 @@ class InATestCase(WithCluster, TestCase):
         with self.captureOnCommitCallbacks() as callbacks, transaction.atomic():
             taken.send(2)
             ship.send(3)
-            savepoint_id = transaction.savepoint()
+            savepoint_id = transaction.get_connection().savepoint()
             ship.send(4)
             transaction.savepoint_rollback(savepoint_id)
         assert self.shipped() == []

@@ -38,6 +38,11 @@ class OutsideTestCase(TransactionTestCase):
             transaction.atomic()(int)()
         assert set_autocommit.call_args_list[0] == mock.call(False, force_begin_transaction_with_broken_autocommit=True)
 
+    def test_the_function_for_a_savepoint_calls_the_method_that_we_wrap(self) -> None:
+        create = transaction.savepoint_create if django.VERSION >= (6, 1) else transaction.savepoint
+        with mock.patch.object(connection, "savepoint", return_value="s1"):
+            assert create() == "s1"
+
     def test_a_django_without_these_names_is_refused(self) -> None:
         with mock.patch.object(transaction.Atomic, "__init__", return_value=None):
             self.assertRaisesRegex(NotInstalled, "has no _from_testcase: pip install 'django", transactions.install)  # noqa: PT027
