@@ -7,7 +7,7 @@ To allow a newer release:
 2. Read `PollerCompletionQueue` in its aio/completion_queue.pyx.pxi. The poller must queue an operation before it writes
    a byte, and `_handle_events` must empty the queue.
 3. Raise `_FIRST_UNVERIFIED` and the bounds in both pyproject.toml files.
-4. Run tests/unit/private_apis, tests/unit/api/test_event_loop.py and tests/unit/api/test_server.py with that release.
+4. Run tests/private_apis, tests/unit/api/test_event_loop.py and tests/unit/api/test_server.py with that release.
 """
 
 import re

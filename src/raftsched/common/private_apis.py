@@ -1,6 +1,6 @@
 """Stops a feature at its start if a library lacks a private name that the feature uses.
 
-tests/unit/private_apis tests what each private name means. This check is for the user's installation, in which a
+tests/private_apis tests what each private name means. This check is for the user's installation, in which a
 library may be newer than any that was tested.
 """
 

@@ -178,7 +178,7 @@ def _pems_of_grpc(credentials: Any) -> _GrpcPems | None:
     """Reads the result of `grpc.ssl_channel_credentials`. Returns None for any other credentials.
 
     gRPC has no public way to read credentials. If a release renames these attributes, callers use gRPC's own transport,
-    and tests/unit/private_apis fails.
+    and tests/private_apis fails.
     """
     try:
         inner = credentials._credentials
