@@ -1,11 +1,10 @@
 """Converts and submits the one-off jobs of concurrent calls together, as one CreateMany.
 
 A batch has the calls that arrive in one iteration of the event loop, so it grows with the load and delays nobody.
-Only while many calls are in flight does a batch wait briefly for more. Admission control bounds its size.
+Admission control bounds its size.
 """
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
@@ -31,14 +30,6 @@ from raftsched.store.environment import View
 from raftsched.v1 import audit_pb2, job_pb2
 
 _TIMEOUT_RESOLUTION_S = 0.02
-# A batch costs about as much as five sends. So it waits until it has this share of the recent peak of concurrent calls.
-# The other callers then prepare their next sends while the node works on the batch.
-_FULL_SHARE = 0.6
-# The wait is limited by this time for each concurrent call beyond the first few, and by `_LONGEST_GAP_S`.
-_FEW_CALLS, _GAP_PER_CALL_S = 7, 0.0014
-_LONGEST_GAP_S = 0.018
-# The peak decays by the first factor with each full batch, and by the second with any other, since the load has fallen.
-_DECAY, _QUICK_DECAY = 0.95, 0.85
 
 # A send's result, and its job as `read_created` returns it.
 Applied = tuple[Result, ListedJob | None]
@@ -66,7 +57,7 @@ class _Call(NamedTuple):
 class SendBatches:
     """The batches of one server. Only the event loop uses it.
 
-    Invariant: while `_arrived` is not empty, a task will take those calls within `gap_s`.
+    Invariant: while `_arrived` is not empty, a task will take those calls in the loop's next iteration.
     """
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
@@ -74,13 +65,6 @@ class SendBatches:
         self._wall_ms = wall_ms
         self._arrived: list[_Call] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        # The calls of the batches that have begun and not ended, and the recent peak of those and `_arrived` together.
-        self._submitted = 0
-        self._peak = 0.0
-        # Set when the next batch is full, or has waited long enough.
-        self._may_begin = asyncio.Event()
-        # When the latest batch began, by the event loop's clock.
-        self._began_s = -math.inf
 
     def submit(self, sends: Sequence[Send], queues: Sequence[str], context: RpcContext) -> Awaitable[Sequence[Applied]]:
         """Creates the jobs in order. The gate must not refuse any (`CoreGate.may_refuse`)."""
@@ -90,36 +74,11 @@ class SendBatches:
             self._tasks.add(task := loop.create_task(self._run_batch()))
             task.add_done_callback(self._tasks.discard)
         self._arrived.append(call)
-        self._peak = max(self._peak, self._submitted + len(self._arrived))
-        if self._is_full:
-            self._may_begin.set()
         return call.applied
 
-    @property
-    def gap_s(self) -> float:
-        """The time from the beginning of one batch until the next begins even if it is not full."""
-        return min(max(self._peak - _FEW_CALLS, 0) * _GAP_PER_CALL_S, _LONGEST_GAP_S)
-
-    @property
-    def _is_full(self) -> bool:
-        return len(self._arrived) >= _FULL_SHARE * self._peak
-
-    async def _take_batch(self) -> list[_Call]:
-        """Waits until the next batch may begin, and returns those of its calls that still await a result."""
-        loop = asyncio.get_running_loop()
-        if not self._is_full and (wait_s := self._began_s + self.gap_s - loop.time()) > 0:
-            self._may_begin = asyncio.Event()
-            timer = loop.call_later(wait_s, self._may_begin.set)
-            await self._may_begin.wait()
-            timer.cancel()
-        self._began_s = loop.time()
-        self._peak *= _DECAY if self._is_full else _QUICK_DECAY
-        arrived, self._arrived = self._arrived, []
-        return [call for call in arrived if not call.applied.done()]
-
     async def _run_batch(self) -> None:
-        loop, calls = asyncio.get_running_loop(), await self._take_batch()
-        self._submitted += len(calls)
+        loop, calls = asyncio.get_running_loop(), [call for call in self._arrived if not call.applied.done()]
+        self._arrived = []
         # Calls with about the same timeout share a timer.
         alike: dict[int, list[_Call]] = {}
         for call in calls:
@@ -133,7 +92,6 @@ class SendBatches:
                     call.applied.set_exception(error)
             return
         finally:
-            self._submitted -= len(calls)
             for timer in timers:
                 timer.cancel()
         for call in calls:

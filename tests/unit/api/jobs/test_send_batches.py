@@ -1,9 +1,7 @@
 """Concurrent one-off creates share a command, and each gets what it would have got alone."""
 
 import asyncio
-import itertools
 import random
-from collections.abc import Awaitable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -13,14 +11,11 @@ import pytest
 
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http.calls import CallContext
-from raftsched.api.jobs import send_batches
-from raftsched.api.jobs.send_batches import Send, SendBatches
 from raftsched.api.jobs.service import JobService
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.v1 import job_pb2
 from tests.unit.api.jobs.random_jobs import UNKNOWN_FIELD, any_job, job
 from tests.unit.api.support import LocalCore
-from tests.waiting import DEADLINE_S
 
 
 def any_request(rng: random.Random, number: int) -> job_pb2.CreateJobRequest:
@@ -52,41 +47,3 @@ async def test_a_batch_has_the_responses_errors_and_audit_records_of_single_comm
         alone, single_commands = await outcomes(tmp_path / "alone", requests)
     assert together == alone
     assert commands == 2 < single_commands
-
-
-async def test_only_many_concurrent_calls_make_batches_wait(tmp_path: Path) -> None:
-    with closing((core := LocalCore(tmp_path)).machine):
-        batches, context = SendBatches(CoreGate(core), lambda: core.now_ms), CallContext("test", [], "")
-        numbers = itertools.count()
-
-        async def gap_after(concurrent: int, times: int) -> float:
-            for _ in range(times):
-                requests = [
-                    job_pb2.CreateJobRequest(job=job(), request_id=str(next(numbers))) for _ in range(concurrent)
-                ]
-                await asyncio.gather(*(batches.submit([Send(request)], (), context) for request in requests))
-            return batches.gap_s
-
-        assert await gap_after(concurrent=7, times=20) == 0
-        assert await gap_after(concurrent=20, times=1) == pytest.approx(0.0168)
-        assert await gap_after(concurrent=200, times=1) == pytest.approx(0.018)
-        assert await gap_after(concurrent=1, times=21) == 0
-
-
-async def test_a_waiting_batch_begins_as_soon_as_it_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("_GAP_PER_CALL_S", "_LONGEST_GAP_S"):
-        monkeypatch.setattr(send_batches, name, 3_600)
-    with closing((core := LocalCore(tmp_path)).machine):
-        batches, context = SendBatches(CoreGate(core), lambda: core.now_ms), CallContext("test", [], "")
-
-        def send(number: int) -> Awaitable[object]:
-            return batches.submit([Send(job_pb2.CreateJobRequest(job=job(), request_id=str(number)))], (), context)
-
-        await asyncio.gather(*map(send, range(20)))
-        before, calls = core.submitted, []
-        for number in range(20, 32):
-            assert core.submitted == before
-            calls.append(send(number))
-            await asyncio.sleep(0)
-        await asyncio.wait_for(asyncio.gather(*calls), DEADLINE_S)
-        assert core.submitted == before + 1
