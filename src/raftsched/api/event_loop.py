@@ -12,8 +12,6 @@ from typing import Any
 
 import uvloop
 
-from raftsched.api.grpc_threads import GrpcThreads
-
 # The callback is private, so grpc_release.py limits the releases of grpcio.
 _CALLBACK = "PollerCompletionQueue._handle_events"
 _MOST_WAKEUPS = 4_096
@@ -23,16 +21,15 @@ class NodeEventLoop(uvloop.Loop):
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         name = getattr(getattr(callback, "func", None), "__qualname__", "")
         if name == _CALLBACK:
-            super().add_reader(fd, _handle_all, fd, callback, GrpcThreads())
+            super().add_reader(fd, _handle_all, fd, callback)
         else:
             super().add_reader(fd, callback, *args)
 
 
-def _handle_all(wakeups: socket.socket, handle_events: Callable[[], None], threads: GrpcThreads) -> None:
+def _handle_all(wakeups: socket.socket, handle_events: Callable[[], None]) -> None:
     # gRPC queues an operation before it writes its byte, so none is left without a wake-up. The last byte stays for the
     # callback, because some versions fail without one.
     with suppress(BlockingIOError):
         if (surplus := len(wakeups.recv(_MOST_WAKEUPS, socket.MSG_PEEK)) - 1) > 0:
             wakeups.recv(surplus)
-        threads.count(surplus + 1)
     handle_events()

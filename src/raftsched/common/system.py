@@ -382,15 +382,6 @@ def thread_names() -> Iterator[tuple[int, bytes | None]]:
         yield int(thread), name
 
 
-def set_batch_scheduling(threads: Iterator[int], is_on: bool) -> None:
-    """On Linux, switches threads to SCHED_BATCH or back, unless the process has its own policy. Raises OSError."""
-    if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
-        for thread in threads:
-            # A thread may end meanwhile.
-            with contextlib.suppress(ProcessLookupError):
-                os.sched_setscheduler(thread, os.SCHED_BATCH if is_on else os.SCHED_OTHER, os.sched_param(0))
-
-
 # Users
 
 

@@ -1,13 +1,11 @@
 """The node's event loop takes gRPC's finished operations in batches, and misses none."""
 
 import asyncio
-import os
-import threading
 from unittest import mock
 
 import grpc
 
-from raftsched.api import accepting, event_loop, grpc_threads
+from raftsched.api import accepting, event_loop
 
 CALLS = 500
 
@@ -58,15 +56,3 @@ async def test_calls_that_have_queued_are_accepted_together() -> None:
         await asyncio.to_thread(lambda: [call.result() for call in calls])
     await server.stop(None)
     assert len(set(accepted_in)) < len(accepted_in) == 50
-
-
-async def test_only_a_busy_loop_makes_grpcs_threads_wait_for_their_turn() -> None:
-    def policy_after(operations: int) -> set[int]:
-        threads._since_s -= 1
-        threads.count(operations)
-        return {os.sched_getscheduler(one.native_id or 0) for one in threading.enumerate() if "_poll_w" in one.name}
-
-    async with grpc.aio.insecure_channel("127.0.0.1:1"):
-        threads = grpc_threads.GrpcThreads()
-        assert [policy_after(1_000_000), policy_after(1)] == [{os.SCHED_BATCH}, {os.SCHED_OTHER}]
-        assert os.sched_getscheduler(0) == os.SCHED_OTHER
