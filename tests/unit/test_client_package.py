@@ -174,6 +174,11 @@ def test_the_two_distributions_agree() -> None:
             assert names_of(requirements) <= names_of(SERVER["dependencies"])
 
 
+def test_uv_rebuilds_the_client_when_its_version_or_its_dependencies_change() -> None:
+    tool = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())["tool"]
+    assert {key["file"] for key in tool["uv"]["cache-keys"]} >= {"pyproject.toml", tool["hatch"]["version"]["path"]}
+
+
 def test_the_extra_server_adds_exactly_the_servers_dependencies() -> None:
     extra = CLIENT["optional-dependencies"]["server"]
     assert extra == [one for one in SERVER["dependencies"] if one not in CLIENT["dependencies"]]
