@@ -16,7 +16,7 @@ import pytest
 from raftsched import client
 from raftsched.client.types import values
 from raftsched.common.moved import MOVED
-from tests.released.releases import PREVIOUS, RELEASES, Released
+from tests.released.releases import RELEASES, Released
 
 # These functions converted protobuf messages, and were neither exported nor used.
 UNUSED_HELPERS = {"caller_value"}
@@ -51,10 +51,10 @@ def top_modules(release: Released) -> dict[str, set[str]]:
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_released_module_still_has_its_names(release: Released) -> None:
-    """The SDK's exports stay in their modules for good, and so do all names that the previous release's SDK has."""
+    """The SDK's exports stay in their modules for good, and so do all SDK names of 0.5.0 and later releases."""
     missing = []
     for module, names in top_modules(release).items():
-        promises_all = release == PREVIOUS and module.startswith("raftsched.client.")
+        promises_all = release.has("0.5.0") and module.startswith("raftsched.client.")
         promised = names - UNUSED_HELPERS if promises_all else names & {*client.__all__, "VERSION"}
         # Release 0.3.0 has moved the earlier machinery into packages, and promised the paths of what was left.
         if promised or release.has("0.3.0"):
@@ -70,8 +70,8 @@ def test_only_released_paths_are_kept_and_each_is_the_current_module() -> None:
         assert module.__name__ == module.__spec__.name == current
 
 
-def test_the_previous_release_finds_every_class_by_the_module_that_pickles_and_errors_name() -> None:
-    released = top_modules(PREVIOUS)
+def test_the_release_before_the_move_finds_every_class_by_the_module_that_pickles_and_errors_name() -> None:
+    (released,) = (top_modules(release) for release in RELEASES if str(release) == "0.5.0")
     for name in {*client.__all__} & set().union(*released.values()):
         if inspect.isclass(kind := getattr(client, name)) and kind.__module__.count(".") == 2:
             assert name in released[kind.__module__]
