@@ -64,9 +64,11 @@ class _Rows:
     def __init__(self, database: str) -> None:
         self._database = database
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
         due = all_rows(self._database).filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
-        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
+        if not with_schedules:
+            due = due.filter(due_ms__lt=schedule_rows.DUE_OFFSET_MS)
+        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"), "due_ms")[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         due = all_rows(self._database).filter(id__in=ids, due_ms__lte=due_at(now_ms))

@@ -57,7 +57,7 @@ from raftsched.client.tasks.cancels import deliver_deferred
 from raftsched.client.tasks.named_schedules import deliver_change
 from raftsched.outbox import time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
-from raftsched.outbox.schedule_rows import is_schedule, request_of, schedule_key
+from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, is_schedule, request_of, schedule_key
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
@@ -65,6 +65,8 @@ logger = logging.getLogger(__name__)
 
 # The most rows in one round. All their jobs are in memory at once, so ROUND_BYTES bounds a round too.
 ROUND_ROWS = 200
+# The most new changes of schedules in one round. Each takes a call of its own, for which the next round's jobs wait.
+ROUND_CHANGES = 10
 _LONGEST_PAUSE_S = 5.0
 # A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
 _LAST_ROUND_S = 2.0
@@ -124,7 +126,7 @@ class Relay:
         self._claim_ms = _positive(claim, "claim") // _MILLISECOND
         self._memory_ms = _positive(memory, "memory") // _MILLISECOND
         self._denial: PermissionDenied | None = None
-        # The time of the latest claim that left no unclaimed row behind. Any unclaimed row was committed later.
+        # The time of the latest claim that left no unclaimed job behind. Any unclaimed job was committed later.
         self._drained_ms = 0
         self._next_warning_ms = 0
 
@@ -178,8 +180,7 @@ class Relay:
                 # After a full round more rows are likely, so the next round starts at once, unless this one only
                 # repeated old failures.
                 has_progress = done.registered or any(row.error is None for row in claimed)
-                is_full = len(claimed) == ROUND_ROWS or sum(len(row.job) for row in claimed) >= ROUND_BYTES
-                pause_s = 0.0 if has_progress and is_full else self._poll_s
+                pause_s = 0.0 if has_progress and _is_full(claimed) else self._poll_s
         finally:
             self._rest()
 
@@ -250,8 +251,8 @@ class Relay:
                 return []
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
-        new = self._table.due(time_ms, ROUND_ROWS, has_error=False)
-        failed = self._table.due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
+        new = self._due(time_ms, ROUND_ROWS, has_error=False)
+        failed = self._due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
         ids = ids_that_fit([*new, *failed])
         is_drained = len(new) < ROUND_ROWS and len(ids) >= len(new)
         rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
@@ -261,6 +262,15 @@ class Relay:
         if is_drained:
             self._drained_ms = time_ms
         return rows
+
+    def _due(self, time_ms: int, limit: int, *, has_error: bool) -> list[tuple[int, int]]:
+        """Returns the ids and sizes of up to `limit` due rows. Other rows overtake a backlog of schedules' changes."""
+        rows = self._table.due(time_ms, limit, has_error=has_error, with_schedules=True)
+        changes = [(row_id, size, due_ms) for row_id, size, due_ms in rows if due_ms >= DUE_OFFSET_MS]
+        if len(changes) > ROUND_CHANGES:
+            others = self._table.due(time_ms, limit - ROUND_CHANGES, has_error=has_error, with_schedules=False)
+            rows = [*changes[:ROUND_CHANGES], *others]
+        return [(row_id, size) for row_id, size, _ in rows]
 
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed jobs and signals in order. Raises the error of an outage."""
@@ -344,8 +354,8 @@ class Relay:
     def _earlier_rows(self, claimed: Sequence[Claimed]) -> Iterator[Claimed]:
         """Yields the other waiting rows that precede a claimed row with the same job key, by id.
 
-        Rows are first claimed in the order of their ids. An earlier row that was never claimed has therefore become due
-        after the claimed rows, and does not count.
+        The rows of a key are first claimed in the order of their ids. An earlier row that was never claimed has
+        therefore become due after the claimed rows, and does not count.
         """
         last_ids = {key: row.id for row in claimed if (key := _order_key(row))}
         if not last_ids:
@@ -470,6 +480,15 @@ class Relay:
             "signal" if is_signal(row) else "cancel" if is_cancel(row) else "schedule" if is_schedule(row) else "job"
         )
         logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
+
+
+def _is_full(claimed: Sequence[Claimed]) -> bool:
+    """Whether the rows have reached one of the limits of a round."""
+    return (
+        len(claimed) == ROUND_ROWS
+        or sum(map(is_schedule, claimed)) >= ROUND_CHANGES
+        or sum(len(row.job) for row in claimed) >= ROUND_BYTES
+    )
 
 
 def _order_key(row: Claimed) -> ScopedKey | None:

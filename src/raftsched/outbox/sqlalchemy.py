@@ -182,12 +182,14 @@ class _Rows:
         self._columns = table.c
         self._transact = transact
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
         row = self._columns
-        due = sql.select(row.id).where(
+        due = sql.select(row.id, sql.func.length(row.job), row.due_ms).where(
             row.due_ms <= self._due_at(now_ms), row.error.is_not(None) if has_error else row.error.is_(None)
         )
-        return self._sizes(due.order_by(row.due_ms if has_error else row.id).limit(limit))
+        if not with_schedules:
+            due = due.where(row.due_ms < DUE_OFFSET_MS)
+        return self._read(due.order_by(row.due_ms if has_error else row.id).limit(limit))
 
     def _sizes(self, query: sql.Select[Any]) -> list[tuple[int, int]]:
         """Returns the id and the size of the job for each row that the query selects."""

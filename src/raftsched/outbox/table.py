@@ -82,11 +82,11 @@ class Table(Protocol):
     def failures(self) -> tuple[type[Exception], ...]:
         """The exception classes that report a failure of the database, which a relay logs without a traceback."""
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
-        """Returns the ids of up to `limit` due rows, each with the size of its job.
+    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
+        """Returns the id, the size of the job and `due_ms` of up to `limit` due rows.
 
         Rows without an error come in the order of their ids. Rows with an error come in the order of `due_ms`, so that
-        they take turns.
+        they take turns. `with_schedules` includes the changes of named schedules.
         """
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:

@@ -356,6 +356,15 @@ class RelayContract:
         assert self.relay().hand_over() == 7
         assert self.schedules() == {"digest@ada": 4}
 
+    def test_a_job_does_not_wait_for_a_backlog_of_changes(self):
+        self.enterContext(mock.patch.multiple("raftsched.outbox.relay", ROUND_ROWS=4, ROUND_CHANGES=2))
+        self.change(*(self.digest(user) for user in range(5)))
+        self.write(JobSpec("mail"))
+        relay = self.relay()
+        assert relay._send(relay._claim()) == (3, None)
+        assert [job.handler for job in self.cluster.jobs()] == ["mail", "digest"]
+        assert (relay.hand_over(), self.schedules()) == (3, {"digest@ada": 4})
+
     def test_a_slow_relay_does_not_undo_a_later_change_even_if_its_own_had_no_effect(self):
         for first, second, wanted in ((None, 1, {"digest@ada": 1}), (1, None, {}), (2, 3, {"digest@ada": 3})):
             self.change(self.digest(first))
