@@ -5,6 +5,7 @@ minutes", or when its interval was asked to start. The name's declaration, the r
 stores the times as they were requested (`AskedTimes`). Applying the same request again therefore does not move the job.
 """
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
@@ -34,6 +35,8 @@ from raftsched.v1 import apply_pb2, job_pb2
 _MASK = sorted(
     {one.name.partition(".")[0] for one in SETTINGS} - {"namespace", "dependencies", "key"} | {"payload", "labels"}
 )
+# The owner of a task's named schedule; see client/tasks/named_schedules.py.
+_NAMED_SCHEDULE = re.compile(r".+/schedule\.[0-9a-f]{32}")
 
 
 def recurs(job: job_pb2.Job) -> bool:
@@ -125,7 +128,7 @@ class Comparison:
             self._moves = self._moves_run(is_delay=job.HasField("delay"), is_as_before=asked.run == before.run)
         elif self._schedule and stored.schedule and 0 < self._schedule.every_ms == stored.schedule.every_ms:
             self._moves = self._moves_interval(is_as_before=asked.start == before.start)
-        self.changes_schedule = self._moves or self._schedule != stored.schedule
+        self.changes_schedule = self._moves or self._schedule != stored.schedule or self._restarts(ctx)
 
     @cached_property
     def differences(self) -> list[apply_pb2.FieldDifference]:
@@ -217,6 +220,17 @@ class Comparison:
         return command_pb2.Schedule(
             every_ms=validate.duration_ms(job.interval.every, "interval.every", low_ms=low_ms, high_ms=high_ms),
             end_ms=validate.timestamp_ms(job.interval.end, "interval.end"),
+        )
+
+    def _restarts(self, ctx: PlanContext) -> bool:
+        """Whether the request raises or removes the `max_runs` of a named schedule that has completed.
+
+        Any other job stays completed then, until an update gives it a schedule. A task has no such update.
+        """
+        limit = self._stored.profile.max_runs
+        allows_more = bool(limit) and not 0 < self.job.max_runs <= limit
+        return (
+            allows_more and self._stored.row.state == rows.JOB_COMPLETED and bool(_NAMED_SCHEDULE.fullmatch(ctx.owner))
         )
 
     def _moves_run(self, *, is_delay: bool, is_as_before: bool) -> bool:

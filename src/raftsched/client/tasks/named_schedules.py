@@ -62,6 +62,9 @@ class NamedSchedule(Generic[P]):
         A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
         arguments, and a paused schedule stays paused. Arguments, errors and the timeout are those of `Task.send`.
 
+        A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change or the limit is
+        raised or removed.
+
         With `using(request_id=...)`, the repeat of a call that has changed the schedule does not undo later calls. A
         call that changes nothing is remembered only if it goes through an outbox.
 
