@@ -143,6 +143,10 @@ class StreamCore(Protocol):
         """Whether the session is open, by a linearizable read."""
         ...
 
+    def is_renewal_overdue(self, session: int) -> bool:
+        """Whether, by this node's own state, the session has missed a heartbeat and has not expired yet."""
+        ...
+
 
 class WorkerStream:
     """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
@@ -268,7 +272,7 @@ class WorkerStream:
         if hello.cluster_id not in ("", self._settings.cluster_id):
             raise WrongCluster(field="hello.cluster_id", this_cluster=self._settings.cluster_id)
         if hello.session:
-            exists = await self._core.session_exists(hello.session)
+            exists = self._may_join_at_once(hello) or await self._core.session_exists(hello.session)
             if exists:
                 await self._adopt(hello.session, hello.queues, adopts_until_ms)
             if not exists or not self._may_join(hello.session, hello.queues):
@@ -311,6 +315,15 @@ class WorkerStream:
             self.send(worker_pb2.ServerMessage(drain=worker_pb2.Drain()))
         logger.info("worker connected", extra={"worker": hello.worker, "session": session, "queues": queues})
         return True
+
+    def _may_join_at_once(self, hello: worker_pb2.Hello) -> bool:
+        """Whether the Hello can be accepted without a quorum. Refusing it, or changing its session, always needs one.
+
+        Workers replace their streams during a long election (rule W26), and have no time then to wait for a quorum
+        twice. A Welcome renews nothing, so it does no harm if the session has just ended: SessionLost follows.
+        """
+        row = self._core.machine.sessions.get(hello.session) if self._core.is_renewal_overdue(hello.session) else None
+        return row is not None and set(row.queues) == set(hello.queues) and self._may_join(hello.session, hello.queues)
 
     def _may_join(self, session: int, queues: Sequence[str]) -> bool:
         """Whether this stream's grant covers the namespace and the queues of an existing session.

@@ -61,6 +61,8 @@ VIEW_EVERY_S = 1.0
 STALL_CHECK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
+# A session's renewal is overdue after this fraction of its TTL, which is a little more than the heartbeat interval.
+_OVERDUE_FRACTION = 1 / 3
 
 
 class SystemClock:
@@ -304,6 +306,17 @@ class Core:
         await self.read_barrier()
         return session in self.machine.sessions
 
+    def is_renewal_overdue(self, session: int) -> bool:
+        """Whether, by this node's own state, the session has missed a heartbeat and has not expired yet.
+
+        A renewal from before this node started does not count, because the node may still be catching up.
+        """
+        if (row := self.machine.sessions.get(session)) is None:
+            return False
+        clock = self._engine.clock
+        age_ms, uptime_ms = clock.wall_ms() - row.renewed_ms, (clock.monotonic() - self._started_s) * 1000
+        return row.ttl_ms * _OVERDUE_FRACTION < age_ms < min(row.ttl_ms, uptime_ms)
+
     @property
     def health(self) -> int:
         """The NodeHealth as of the last iteration, or STALLED if the next is overdue by STALLED_AFTER_S."""
@@ -514,6 +527,7 @@ class Core:
         # The monotonic times at which the last iteration ended and the fallback status `_view` was saved. The core
         # thread writes them, `_health` and `_view`; the event loop reads them.
         self._iterated_s = self._view_s = engine.clock.monotonic()
+        self._started_s = self._iterated_s
 
     def _iterate(self) -> None:
         self._take_calls()

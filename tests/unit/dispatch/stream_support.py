@@ -64,6 +64,9 @@ class LoopOnlyCore:
     async def session_exists(self, session: int) -> bool:
         return session in self.sessions
 
+    def is_renewal_overdue(self, _session: int) -> bool:
+        return False
+
 
 class Setup:
     def __init__(self) -> None:
