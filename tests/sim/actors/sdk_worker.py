@@ -13,12 +13,14 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from types import SimpleNamespace
+from typing import cast
 from unittest import mock
 
 import grpc.aio
 
 from raftsched import Worker
 from raftsched.client import errors
+from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.worker import link, runners, streams
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, Runner
@@ -91,7 +93,9 @@ class _HandlerCalls:
         )
 
     async def ask(self, call: Callable[[object], Awaitable[object]]) -> object:
-        return await call(SimpleNamespace(_index=0, _keys=SimpleNamespace(call=self._claim)))
+        client = SimpleNamespace(_index=0, _keys=SimpleNamespace(call=self._claim))
+        client._claim = partial(KeyCalls._claim, cast("KeyCalls", client))
+        return await call(client)
 
     async def _claim(self, _method: object, request: dedup_pb2.ClaimRequest) -> object:
         answer: asyncio.Future[CallResult] = asyncio.get_running_loop().create_future()
