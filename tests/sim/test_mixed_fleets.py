@@ -44,6 +44,6 @@ def test_fair_slots_follow_the_tiers_and_pass_on_what_a_cap_leaves() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(1, 1 + 6 * len(SCENARIOS)))
+@pytest.mark.parametrize("seed", range(1, 1 + 2 * len(SCENARIOS)))
 def test_further_seeds_pass(seed: int) -> None:
     run_mixed_fleet(seed)

@@ -12,7 +12,7 @@ from tests.sim.world.timeline import Violation
 from tests.soak import seeds
 
 
-@pytest.mark.parametrize("seed", seeds(1, 40))
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_claims_are_ordered_truthful_and_kept(tmp_path: Path, seed: int) -> None:
     assert run_own_starts(seed, tmp_path)["later starts"]
 

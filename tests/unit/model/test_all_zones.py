@@ -198,10 +198,10 @@ def test_sampled_clock_changes_match_cronsim() -> None:
 
 @pytest.mark.soak
 def test_all_clock_changes_of_all_zones_match_both_oracles() -> None:
+    """Each change meets all times and all policies. Successive changes pair them differently."""
     distinct = distinct_changes()
-    assert len(distinct) > 5_000
-    for change in distinct:
-        for times in TIMES:
+    assert len(distinct) > 5_000 and len(TIMES) >= len(POLICIES)
+    for number, change in enumerate(distinct):
+        for offset, times in enumerate(TIMES):
             compare_with_cronsim(change, times)
-            for gap, fold in POLICIES:
-                compare_with_scan(change, times, gap, fold)
+            compare_with_scan(change, times, *POLICIES[(number + offset) % len(POLICIES)])

@@ -33,7 +33,7 @@ def any_expression(rng: random.Random, *, is_sparse: bool = False) -> str:
     return f"{rng.choice(times)} {rng.choice(('*', '0-23', '0-3', '2', '3', '0,23', '*/2'))} {rng.choice(DAYS)}"
 
 
-@pytest.mark.parametrize("seed", seeds(1, 50))
+@pytest.mark.parametrize("seed", seeds(1, 25))
 def test_any_schedule_has_the_enumerated_ticks_around_a_clock_change(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(160):

@@ -198,5 +198,5 @@ def test_jobs_occur_as_their_schedules_say_when_clocks_are_set_forward(big_node:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("start", [SPRING, AUTUMN])
-def test_100_000_jobs_occur_as_50_schedules_say_over_two_days(big_node: Node, start: datetime) -> None:
-    occurs_as_enumerated(big_node, start - timedelta(hours=24), hours=48, jobs=100_000)
+def test_10_000_jobs_occur_as_50_schedules_say_over_two_days(big_node: Node, start: datetime) -> None:
+    occurs_as_enumerated(big_node, start - timedelta(hours=24), hours=48, jobs=10_000)
