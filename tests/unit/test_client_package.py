@@ -5,7 +5,7 @@ import functools
 import json
 import sys
 import tomllib
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -113,18 +113,24 @@ def declared_for(extra: str | None) -> set[str]:
     return names_of(CLIENT["dependencies"] + CLIENT["optional-dependencies"].get(extra, []))
 
 
-def missing_imports(modules: Iterable[str], needs: Iterable[str] = ()) -> list[str]:
-    """Lists what these modules import, also indirectly, that raftsched-client and the modules in `needs` lack."""
-    missing, waiting = [], [*modules]
-    seen, added = {*waiting}, {*map(distribution_of, needs)}
+def with_imports(modules: Collection[str]) -> set[str]:
+    """Returns these modules, and those of the package that they import, also indirectly."""
+    seen, waiting = {*modules}, [*modules]
     while waiting:
-        extra = extra_of(importer := waiting.pop())
+        found = {name for name in imports_of(waiting.pop()) if name in MODULES} - seen
+        seen |= found
+        waiting += found
+    return seen
+
+
+def missing_imports(modules: Collection[str], needs: Iterable[str] = ()) -> list[str]:
+    """Lists what these modules import, also indirectly, that raftsched-client and the modules in `needs` lack."""
+    missing, added = [], {*map(distribution_of, needs)}
+    for importer in sorted(with_imports(modules)):
+        extra = extra_of(importer)
         for name in imports_of(importer):
             if name in MODULES:
                 is_available = extra_of(name) in (None, extra)
-                if name not in seen:
-                    seen.add(name)
-                    waiting.append(name)
             elif (top := name.partition(".")[0]) in sys.stdlib_module_names or (importer, top) in PLUGINS:
                 continue
             else:
@@ -134,10 +140,15 @@ def missing_imports(modules: Iterable[str], needs: Iterable[str] = ()) -> list[s
     return missing
 
 
-def test_the_sdk_and_its_adapters_import_only_the_declared_dependencies() -> None:
-    packages = ("raftsched.celery", "raftsched.client", "raftsched.django", "raftsched.outbox", "raftsched.cli.worker")
+def sdk_modules() -> list[str]:
+    """Returns the modules that applications use without the extra `server`."""
+    packages = ("celery", "cli.host.", "cli.worker", "client", "django", "outbox")
     entries = ["raftsched.__main__", "raftsched.pytest_plugin", "raftsched.testing"]
-    assert missing_imports(entries + [module for module in MODULES if module.startswith(packages)]) == []
+    return entries + [module for module in MODULES if module.removeprefix("raftsched.").startswith(packages)]
+
+
+def test_the_sdk_and_its_adapters_import_only_the_declared_dependencies() -> None:
+    assert missing_imports(sdk_modules()) == []
 
 
 def test_each_command_imports_only_what_it_says_that_it_needs() -> None:

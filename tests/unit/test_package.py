@@ -115,7 +115,10 @@ def test_the_sdk_is_loaded_on_first_use(tmp_path: Path) -> None:
 
 
 def test_the_minimum_grpc_version_is_the_one_that_the_stubs_require() -> None:
-    assert f"grpcio>={job_pb2_grpc.GRPC_GENERATED_VERSION},<2" in PROJECT["dependencies"]
+    client_project = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())["project"]
+    for project in (PROJECT, client_project):
+        (grpcio,) = (one for one in map(Requirement, project["dependencies"]) if one.name == "grpcio")
+        assert f">={job_pb2_grpc.GRPC_GENERATED_VERSION}" in map(str, grpcio.specifier)
 
 
 def test_the_constraints_pin_every_dependency_of_the_tests() -> None:

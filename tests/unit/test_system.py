@@ -3,12 +3,12 @@
 import re
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
 
 from tests.released.releases import ROOT
+from tests.unit.test_client_package import MODULES, sdk_modules, with_imports
 
 PACKAGE = ROOT / "src" / "raftsched"
 SOURCES = {path: path.read_text() for path in sorted(PACKAGE.rglob("*.py")) if "_pb2" not in path.name}
@@ -29,11 +29,9 @@ def test_only_one_module_asks_for_the_system() -> None:
 def files_that_run_on(platform: str) -> list[Path]:
     if platform != "win32":
         return list(SOURCES)
-    client = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())
-    patterns = client["tool"]["hatch"]["build"]["hooks"]["custom"]["files"]
     # Nothing imports the supervisor. Only a shell worker starts it, and Windows refuses those.
     runnable = SOURCES.keys() - {PACKAGE / "cli" / "worker" / "supervisor.py"}
-    return sorted({path for pattern in patterns for path in PACKAGE.glob(pattern)} & runnable)
+    return sorted({MODULES[module] for module in with_imports(sdk_modules())} & runnable)
 
 
 def mypy(platform: str, *arguments: object) -> subprocess.CompletedProcess[str]:

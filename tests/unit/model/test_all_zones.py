@@ -200,7 +200,8 @@ def test_sampled_clock_changes_match_cronsim() -> None:
 def test_all_clock_changes_of_all_zones_match_both_oracles() -> None:
     """Each change meets all times and all policies. Successive changes pair them differently."""
     distinct = distinct_changes()
-    assert len(distinct) > 5_000 and len(TIMES) >= len(POLICIES)
+    assert len(distinct) > 5_000
+    assert len(TIMES) >= len(POLICIES)
     for number, change in enumerate(distinct):
         for offset, times in enumerate(TIMES):
             compare_with_cronsim(change, times)
