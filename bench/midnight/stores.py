@@ -15,13 +15,13 @@ from pathlib import Path
 
 from bench.apply_hot_path import START_MS, Bench
 from bench.midnight.load import DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S, TENANT_LIMITS, Load
+from raftsched import __version__
 from raftsched.api.jobs import creation
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import JobSpec
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import node_message
-from raftsched.common.version import VERSION
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.v1 import job_pb2, limit_pb2
@@ -80,7 +80,7 @@ def filled_store(load: Load, cache: Path) -> Path:
         register(filling, load)
         filling.machine.close()
 
-    parts = (VERSION, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
+    parts = (__version__, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
     return cached(cache / "_".join(map(str, parts)), fill)
 
 
