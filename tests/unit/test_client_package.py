@@ -5,8 +5,7 @@ import functools
 import json
 import sys
 import tomllib
-from collections.abc import Collection, Iterable, Iterator
-from pathlib import Path
+from collections.abc import Collection, Iterable
 
 import pytest
 from click.testing import CliRunner
@@ -18,8 +17,8 @@ from raftsched.cli.printing.exit_codes import failure_of
 from raftsched.client.errors import PermissionDenied
 from raftsched.common import installation, system
 from tests.released.releases import ROOT
+from tests.unit.import_graph import MODULES, imports_of, sdk_modules, unguarded_imports, with_imports
 
-PACKAGE = ROOT / "src" / "raftsched"
 SERVER = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 CLIENT = tomllib.loads((ROOT / "clients" / "python" / "pyproject.toml").read_text())["project"]
 COMMANDS = [command for section in main.sections.values() for command in section]
@@ -57,33 +56,6 @@ PLUGINS = {
 }
 
 
-def module_of(path: Path) -> str:
-    return ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__")
-
-
-MODULES = {module_of(path): path for path in PACKAGE.rglob("*.py")}
-
-
-def unguarded_imports(nodes: list[ast.AST]) -> Iterator[str]:
-    """Yields the dotted names that the code imports, also inside functions, unless it copes with their absence."""
-    for node in nodes:
-        match node:
-            case ast.Expr(ast.Call(ast.Name("require_server"))):
-                return
-            case ast.With([*_, ast.withitem(ast.Call(ast.Name("needing_extra")))]):
-                pass
-            case ast.Try(handlers=[ast.ExceptHandler(ast.Name("ImportError" | "ModuleNotFoundError"))]):
-                yield from unguarded_imports([*node.handlers, *node.orelse, *node.finalbody])
-            case ast.If(ast.Name("TYPE_CHECKING")):
-                yield from unguarded_imports([*node.orelse])
-            case ast.Import(names):
-                yield from (alias.name for alias in names)
-            case ast.ImportFrom(module, names):
-                yield from (f"{module}.{alias.name}" for alias in names)
-            case ast.stmt() | ast.ExceptHandler() | ast.match_case():
-                yield from unguarded_imports([*ast.iter_child_nodes(node)])
-
-
 def extra_of(module: str) -> str | None:
     return next((extra for extra, prefixes in EXTRAS.items() if module.startswith(prefixes)), None)
 
@@ -98,29 +70,8 @@ def distribution_of(name: str) -> str:
 
 
 @functools.cache
-def imports_of(module: str) -> list[str]:
-    """Returns the module's package and its unguarded imports. For a name in one of our modules, that is the module."""
-    names = [module.rpartition(".")[0], *unguarded_imports([*ast.parse(MODULES[module].read_bytes()).body])]
-    return [
-        name.rpartition(".")[0] if name.startswith("raftsched.") and name not in MODULES else name
-        for name in names
-        if name
-    ]
-
-
-@functools.cache
 def declared_for(extra: str | None) -> set[str]:
     return names_of(CLIENT["dependencies"] + CLIENT["optional-dependencies"].get(extra, []))
-
-
-def with_imports(modules: Collection[str]) -> set[str]:
-    """Returns these modules, and those of the package that they import, also indirectly."""
-    seen, waiting = {*modules}, [*modules]
-    while waiting:
-        found = {name for name in imports_of(waiting.pop()) if name in MODULES} - seen
-        seen |= found
-        waiting += found
-    return seen
 
 
 def missing_imports(modules: Collection[str], needs: Iterable[str] = ()) -> list[str]:
@@ -138,13 +89,6 @@ def missing_imports(modules: Collection[str], needs: Iterable[str] = ()) -> list
             if not is_available:
                 missing.append(f"{importer} imports {name}")
     return missing
-
-
-def sdk_modules() -> list[str]:
-    """Returns the modules that applications use without the extra `server`."""
-    packages = ("celery", "cli.host.", "cli.worker", "client", "django", "outbox")
-    entries = ["raftsched.__main__", "raftsched.pytest_plugin", "raftsched.testing"]
-    return entries + [module for module in MODULES if module.removeprefix("raftsched.").startswith(packages)]
 
 
 def test_the_sdk_and_its_adapters_import_only_the_declared_dependencies() -> None:

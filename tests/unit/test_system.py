@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.releases import ROOT
-from tests.unit.test_client_package import MODULES, sdk_modules, with_imports
+from tests.unit.import_graph import MODULES, sdk_modules, with_imports
 
 PACKAGE = ROOT / "src" / "raftsched"
 SOURCES = {path: path.read_text() for path in sorted(PACKAGE.rglob("*.py")) if "_pb2" not in path.name}
