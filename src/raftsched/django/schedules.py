@@ -5,6 +5,7 @@ from typing import Any
 from django.conf import settings as project
 from django.core import checks
 
+from raftsched.client.messages.convert_schedules import lacks_time_zone
 from raftsched.django.application import app
 from raftsched.django.settings import NAME, settings
 
@@ -26,5 +27,5 @@ def check_time_zones(**_: Any) -> list[checks.CheckMessage]:
     return [
         checks.Warning(f"The cron of {name} counts in UTC, not in TIME_ZONE.", hint=hint, id="raftsched.W001")
         for name, task in app.tasks.items()
-        if task.schedule and task.schedule.cron is not None and not task.schedule.time_zone
+        if task.schedule and lacks_time_zone(task.schedule)
     ]

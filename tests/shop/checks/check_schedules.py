@@ -1,6 +1,7 @@
 """A project's schedules have an application and a time zone."""
 
 import contextlib
+from datetime import timedelta
 from unittest import mock
 
 import pytest
@@ -13,14 +14,15 @@ from raftsched.client import JobState, Worker
 from raftsched.django import app
 from raftsched.django.settings import settings
 from raftsched.testing import LocalCluster
+from tests.shop.checks.check_named_schedules import digest
 
 
 @contextlib.contextmanager
-def release(*scheduled, **keys):
-    """Configures the project with these keys of RAFTSCHED, and with further tasks that run at 03:00."""
+def release(*scheduled, cron="0 3 * * *", **keys):
+    """Configures the project with these keys of RAFTSCHED, and with further tasks that have this `cron`."""
     other = Worker()
     for name in scheduled:
-        other.task(name=name, cron="0 3 * * *")(lambda: None)
+        other.task(name=name, cron=cron)(lambda: None)
     with mock.patch.dict(vars(app)), mock.patch.dict(app._tasks, other.tasks), override_settings(RAFTSCHED=keys):
         apps.get_app_config("raftsched").ready()
         yield
@@ -53,6 +55,15 @@ class Schedules(SimpleTestCase):
             assert self.deploy("tests.shop.tasks.clean", **keys) == {"tests.shop.tasks.clean": zone}
             with release("tests.shop.tasks.clean", **keys):
                 assert [one.id for one in checks.run_checks()].count("raftsched.W001") == warnings
+
+    @override_settings(TIME_ZONE="Europe/Berlin")
+    def test_an_interval_in_a_cron_expression_needs_no_zone_and_gets_none(self):
+        with release("poll", cron="@every 1h", TIME_ZONE="Europe/Berlin"):
+            app.register_schedules()
+            digest.recurring("ada", cron="rate(1 hour)").schedule(1)
+        assert [job.every for job in self.cluster.jobs()] == [timedelta(hours=1)] * 2
+        with release("poll", cron="@every 1h"):
+            assert "raftsched.W001" not in [one.id for one in checks.run_checks()]
 
     def test_an_invalid_key_is_named(self):
         for key, value in (("APPLICATION", "My Site"), ("TIME_ZONE", "Berlin"), ("TIME_ZONE", "Europe")):

@@ -66,6 +66,12 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         _set_bound(job, bound, getattr(spec, bound))
 
 
+def lacks_time_zone(spec: values.JobSpec) -> bool:
+    """Whether the spec has a `cron` without a time zone. `@every` and `rate()` take none, so they do not count."""
+    is_cron = isinstance(spec.cron, str) and not spec.cron.lstrip().lower().startswith(("@every", "rate"))
+    return is_cron and not spec.time_zone
+
+
 def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
     """Sets or replaces the time of a one-off job. Raises InvalidField."""
     if spec.run_at is not None:

@@ -15,6 +15,7 @@ from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.convert_schedules import lacks_time_zone
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.messages.task_payloads import attach_rules, rules_of
 from raftsched.client.tasks.connection import Connected
@@ -135,7 +136,7 @@ class Origin(Connected):
     _time_zone = ""
 
     def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
-        if schedule is None or schedule.cron is None or schedule.time_zone:
+        if schedule is None or not lacks_time_zone(schedule):
             return schedule
         return replace(schedule, time_zone=self._time_zone)
 
