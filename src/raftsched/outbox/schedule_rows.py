@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.client.calls.create_together import ScopedKey
 from raftsched.client.errors import InvalidField
+from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.inputs import validate
@@ -38,9 +39,9 @@ _MARKER = b"\x27"
 
 
 def check_change(change: OutgoingSchedule) -> None:
-    """Raises InvalidField for a setting, cron expression, time zone or interval that would be refused after the commit.
+    """Raises InvalidField for a setting, cron expression, time zone, interval or end that the cluster would refuse.
 
-    The cluster checks the rest, such as calendars.
+    The cluster checks the rest, such as calendars, and a relative `start` or `end`.
     """
     if change.spec is None:
         return
@@ -52,6 +53,10 @@ def check_change(change: OutgoingSchedule) -> None:
 
 
 def _check_timing(job: job_pb2.Job) -> None:
+    series = recurrence(job)
+    has_both = series.HasField("start") and series.HasField("end")
+    if has_both and series.end.ToMilliseconds() <= series.start.ToMilliseconds():
+        raise InvalidField("not later than the start", field="end")
     if job.HasField("interval"):
         validate.duration_ms(job.interval.every, "every", low_ms=INTERVAL_MIN_MS, high_ms=INTERVAL_MAX_MS)
     elif every_ms(job.cron.expression) is None:

@@ -1,6 +1,6 @@
 """The change of a named schedule waits for the commit, in order with the transaction's other calls."""
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -40,6 +40,10 @@ class NamedSchedules(TransactionTestCase):
                 self.hourly.schedule(3)
             with pytest.raises(InvalidField, match="cron"):
                 digest.recurring("ada", cron="61 * * * *").schedule(4)
+            now = datetime.now(UTC)
+            for timing in ({"cron": "@daily"}, {"every": HOUR}):
+                with pytest.raises(InvalidField, match="end: not later than the start"):
+                    digest.recurring("ada", start=now + HOUR, end=now, **timing).schedule(5)
             assert not self.cluster.jobs(digest)
         with rolled_back():
             async_to_sync(digest.aunschedule)("ada")
