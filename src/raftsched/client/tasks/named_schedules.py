@@ -5,6 +5,7 @@ removes exactly that schedule. Unlike a cancel, a prune is accepted during a run
 touch these jobs, because they manage only the applications whose names begin with "tasks".
 """
 
+import asyncio
 import hashlib
 from collections.abc import Mapping
 from functools import partial
@@ -19,10 +20,16 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.names import with_task_name
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
+from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")
+
+# Unlike sends, changes share no call, and a node plans them almost one by one. As many as `send_slots` admits would
+# time out in its queue. So the others wait here, before their timeouts begin, and without a slot that a send could use.
+CHANGES_PER_LOOP = 16
+_change_slots = LoopLocal(lambda: asyncio.Semaphore(CHANGES_PER_LOOP))
 
 
 def job_name_of(task: str, name: str) -> str:
@@ -63,7 +70,8 @@ class NamedSchedule(Generic[P]):
         arguments, and a paused schedule stays paused. Arguments, errors and the timeout are those of `Task.send`.
 
         A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change or the limit is
-        raised or removed.
+        raised or removed. A relative `start` or `end` counts from the first call that gave that value, so renew a
+        schedule with an absolute `end`.
 
         With `using(request_id=...)`, the repeat of a call that has changed the schedule does not undo later calls. A
         call that changes nothing is remembered only if it goes through an outbox.
@@ -74,7 +82,7 @@ class NamedSchedule(Generic[P]):
         self.prepare(*args, **kwargs).submit(self._sender)
 
     async def aschedule(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """The awaitable form of `schedule`, for any event loop."""
+        """The awaitable form of `schedule`, for any event loop. Many concurrent calls take turns."""
         await self.prepare(*args, **kwargs).asubmit(self._sender)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "OutgoingSchedule":
@@ -115,7 +123,8 @@ class OutgoingSchedule:
 
     async def asubmit(self, sender: Sender | None) -> None:
         if not ((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self)):
-            await AppRpc(self.origin).asend(partial(deliver_change, self.request), part=ClientPart)
+            async with _change_slots.get():
+                await AppRpc(self.origin).asend(partial(deliver_change, self.request), part=ClientPart)
 
     def deliver(self) -> None:
         AppRpc(self.origin).send(partial(deliver_change, self.request), part=ClientPart)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from itertools import accumulate
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from raftsched.client import (
     Worker,
     current_context,
 )
+from raftsched.client.tasks import named_schedules
 from raftsched.testing import LocalCluster
 from tests.shop.roles import ClusterWithRoles
 from tests.unit.client.scripted_cluster import serving
@@ -131,6 +133,25 @@ def test_a_mistake_is_refused_by_its_field(using: Any, name: Any, timing: Any, u
     with pytest.raises(InvalidField) as refused:
         digest.using(**using).recurring(name, **timing).schedule(user)
     assert field in refused.value.field
+
+
+def test_gathered_changes_take_turns_before_their_timeouts_begin(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deliver, steps = named_schedules.deliver_change, list[int]()
+
+    async def counted(*arguments: Any) -> None:
+        steps.append(1)
+        await asyncio.sleep(0)
+        await deliver(*arguments)
+        steps.append(-1)
+
+    async def schedule_all() -> None:
+        await asyncio.gather(*(digest.recurring(str(user), every=HOUR).aschedule(user) for user in range(20)))
+
+    monkeypatch.setattr(named_schedules, "deliver_change", counted)
+    asyncio.run(schedule_all())
+    assert (max(accumulate(steps)), len(cluster.jobs(digest))) == (named_schedules.CHANGES_PER_LOOP, 20)
 
 
 def test_a_sender_that_cannot_defer_a_schedule_is_not_bypassed() -> None:
