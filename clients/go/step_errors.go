@@ -258,6 +258,7 @@ func (p *errorPart) probe(err error) {
 		p.Is = append(p.Is, fingerprint(typed.Reason))
 	}
 	if network, ok := err.(net.Error); ok {
+		//lint:ignore SA1019 A replayed error must answer as the original did, even if the method is deprecated.
 		p.Net = &netFlags{network.Timeout(), network.Temporary()}
 	}
 	if rpc, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
