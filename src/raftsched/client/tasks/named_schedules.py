@@ -6,13 +6,14 @@ touch these jobs, because they manage only the applications whose names begin wi
 """
 
 import asyncio
+import contextlib
 import hashlib
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Generic, ParamSpec, Protocol, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import CannotCallHere, InvalidField
+from raftsched.client.errors import CannotCallHere, DeadlineExceeded, InvalidField
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
@@ -20,16 +21,22 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.names import with_task_name
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
+from raftsched.client.transport import blocking
 from raftsched.client.transport.lazy import LoopLocal
+from raftsched.client.transport.slots import Slots
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")
 
-# Unlike sends, changes share no call, and a node plans them almost one by one. As many as `send_slots` admits would
-# time out in its queue. So the others wait here, before their timeouts begin, and without a slot that a send could use.
-CHANGES_PER_LOOP = 16
-_change_slots = LoopLocal(lambda: asyncio.Semaphore(CHANGES_PER_LOOP))
+# Unlike sends, changes share no call, and a node plans them almost one by one. With the concurrency of sends, they
+# would time out in its queue. So the others wait here, before their timeouts begin, and without a send's slot.
+# The limit applies to each event loop, and to all threads and greenlets together.
+CHANGES_AT_ONCE = 16
+_loop_slots = LoopLocal(lambda: asyncio.Semaphore(CHANGES_AT_ONCE))
+_thread_slots = Slots(CHANGES_AT_ONCE)
+# A thread waits at most this long for its slot. An outage ends the wait much sooner, through the circuit breaker.
+_SLOT_WAIT_S = 30.0
 
 
 def job_name_of(task: str, name: str) -> str:
@@ -68,6 +75,7 @@ class NamedSchedule(Generic[P]):
 
         A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
         arguments, and a paused schedule stays paused. Arguments, errors and the timeout are those of `Task.send`.
+        Many concurrent calls take turns before their timeouts begin; a thread waits up to 30 s for its turn.
 
         A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change or the limit is
         raised or removed. A relative `start` or `end` counts from the first call that gave that value, so renew a
@@ -82,7 +90,7 @@ class NamedSchedule(Generic[P]):
         self.prepare(*args, **kwargs).submit(self._sender)
 
     async def aschedule(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """The awaitable form of `schedule`, for any event loop. Many concurrent calls take turns."""
+        """The awaitable form of `schedule`, for any event loop."""
         await self.prepare(*args, **kwargs).asubmit(self._sender)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "OutgoingSchedule":
@@ -123,11 +131,13 @@ class OutgoingSchedule:
 
     async def asubmit(self, sender: Sender | None) -> None:
         if not ((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self)):
-            async with _change_slots.get():
+            async with _loop_slots.get():
                 await AppRpc(self.origin).asend(partial(deliver_change, self.request), part=ClientPart)
 
     def deliver(self) -> None:
-        AppRpc(self.origin).send(partial(deliver_change, self.request), part=ClientPart)
+        with contextlib.ExitStack() as held:
+            blocking.run(_take_thread_slot(held))
+            AppRpc(self.origin).send(partial(deliver_change, self.request), part=ClientPart)
 
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
         """Returns the sender if it can defer the change. Refuses one that would hold back sends, but not schedules."""
@@ -140,6 +150,12 @@ class OutgoingSchedule:
             f"the sender {type(sender).__name__} cannot carry a change of the schedule {self.job_name}: make the change"
             " after your commit, with task.using(sender=DirectSender())."
         )
+
+
+async def _take_thread_slot(held: contextlib.ExitStack) -> None:
+    """Waits for a slot, which `held` releases. It is a coroutine because Slots can wait only inside `blocking.run`."""
+    if not held.enter_context(_thread_slots.slot(_SLOT_WAIT_S, 2 * _SLOT_WAIT_S)):
+        raise DeadlineExceeded("nothing was sent, because earlier changes of schedules still wait for the cluster")
 
 
 async def deliver_change(request: apply_pb2.ApplyRequest, client: ClientPart) -> None:
