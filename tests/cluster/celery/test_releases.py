@@ -28,7 +28,8 @@ def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
     wanted = [f"celery=={release}.*", f"kombu=={release}.*", "billiard<4.3"]
     install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--compile-bytecode", "--no-deps"]
     subprocess.run([*install, f"--python={sys.executable}", f"--target={packages}", *wanted], check=True)
-    environment = {**os.environ, "PYTHONPATH": str(packages)}
+    # The tests of a later release's features are skipped, which CI would count as failures.
+    environment = {**os.environ, "PYTHONPATH": str(packages), "CI": ""}
     version = subprocess.check_output([sys.executable, "-m", "celery", "--version"], env=environment, text=True)
     assert version.startswith(f"{release}.")
     command = [
