@@ -10,7 +10,7 @@ import argparse
 import sys
 import tempfile
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from unittest import mock
 
@@ -68,10 +68,9 @@ def midnight_log() -> Log:
     return replayed(Log("midnight", [call.args[-1] for call in applying.call_args_list]))
 
 
-def differences(seeds: int) -> Iterator[str]:
+def differences(seeds: int, golden_logs: Iterable[Log]) -> Iterator[str]:
     """Yields a line for each log and pair of versions with other results."""
-    logs = [*map(simulated_log, range(1, seeds + 1)), midnight_log()]
-    logs += [log for release in RELEASES for log in release.golden_logs()]
+    logs = [*map(simulated_log, range(1, seeds + 1)), midnight_log(), *golden_logs]
     dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     wanted = [one for one in dependencies if Requirement(one).name in LIBRARIES]
     for resolution in ("lowest", "highest"):
@@ -92,4 +91,5 @@ def differences(seeds: int) -> Iterator[str]:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=5, help="the number of simulations (5)")
-    sys.exit("\n".join(differences(parser.parse_args().seeds)) or 0)
+    all_logs = (log for release in RELEASES for log in release.golden_logs())
+    sys.exit("\n".join(differences(parser.parse_args().seeds, all_logs)) or 0)

@@ -6,12 +6,13 @@ import fcntl
 import hashlib
 import json
 import lzma
+import re
 import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -112,3 +113,21 @@ def _numbers(version: str) -> tuple[int, ...]:
 # The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
 FIRST, SECOND, THIRD, FOURTH, PREVIOUS = *RELEASES[:4], RELEASES[-1]
+
+
+@cache
+def default_logs(release: Released) -> list[Log]:
+    """Returns the logs of simulations and of fuzzing, the first log of each scenario, and those with a further table.
+
+    In the previous release, whose level shares the most code with the open level, a scenario is a test case at one
+    level, apart from the numbers in its name: seeds, sizes and examples. In an older release, it is a test function.
+    """
+    logs, seen = [], set()
+    for log in release.golden_logs():
+        function = re.split(r"[\[ ]", log.name)[0]
+        case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release == PREVIOUS else ()
+        used = {(function, case, name) for name in log.tables}
+        if used - seen or re.search("^tests/sim/|no_command_stops", function):
+            logs.append(log)
+        seen |= used
+    return logs

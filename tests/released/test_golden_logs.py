@@ -1,7 +1,5 @@
 """The current code computes the same digests as every earlier release, from the entries that the release applied."""
 
-import functools
-import re
 from collections.abc import Iterable
 from contextlib import suppress
 
@@ -13,29 +11,11 @@ from raftsched.state.commands import table
 from raftsched.state.earlier.commands import UP_TO_LEVEL, commands_at
 from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import Log, difference
-from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
+from tests.released.releases import FIRST, RELEASES, Released, default_logs
 
 LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets", 5: "execution_values"}
 # On a busy machine, all logs of a release would exceed the time limit of one test.
 PARTS = 4
-
-
-@functools.cache
-def default_logs(release: Released) -> list[Log]:
-    """Returns the logs of simulations and of fuzzing, the first log of each scenario, and those with a further table.
-
-    In the previous release, whose level shares the most code with the open level, a scenario is a test case at one
-    level, apart from the numbers in its name: seeds, sizes and examples. In an older release, it is a test function.
-    """
-    logs, seen = [], set()
-    for log in release.golden_logs():
-        function = re.split(r"[\[ ]", log.name)[0]
-        case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release == PREVIOUS else ()
-        used = {(function, case, name) for name in log.tables}
-        if used - seen or re.search("^tests/sim/|no_command_stops", function):
-            logs.append(log)
-        seen |= used
-    return logs
 
 
 def require_same_digests(logs: Iterable[Log]) -> None:
@@ -51,8 +31,9 @@ def test_golden_logs_give_their_digests(release: Released, part: int) -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_every_log_gives_its_digests(release: Released) -> None:
-    require_same_digests(release.golden_logs())
+def test_the_other_golden_logs_give_their_digests(release: Released) -> None:
+    replayed_by_default = default_logs(release)
+    require_same_digests(log for log in release.golden_logs() if log not in replayed_by_default)
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
