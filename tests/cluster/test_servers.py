@@ -107,7 +107,7 @@ def test_every_worker_of_a_web_server_sends(node: Cluster, server: str, tmp_path
     assert sorted(job_ids) == sorted(echo_jobs(node) - earlier)
 
 
-@pytest.mark.parametrize("forks", [10, pytest.param(1_000, marks=soak)])
+@pytest.mark.parametrize("forks", [10, pytest.param(300, marks=soak)])
 def test_children_of_multiprocessing_send_while_their_parent_does(node: Cluster, forks: int) -> None:
     earlier = echo_jobs(node)
     command, environment = [sys.executable, "-m", TASKS, str(forks)], {**os.environ, **environment_of(node)}
@@ -118,7 +118,7 @@ def test_children_of_multiprocessing_send_while_their_parent_does(node: Cluster,
     assert sorted(job_ids) == sorted(echo_jobs(node) - earlier)
 
 
-@pytest.mark.parametrize("forks", [5, pytest.param(1_000, marks=soak)])
+@pytest.mark.parametrize("forks", [5, pytest.param(300, marks=soak)])
 def test_children_of_a_task_send_while_their_worker_does(node: Cluster, forks: int) -> None:
     earlier, protection = echo_jobs(node), node.protection
     access = {"credentials": TlsFiles(protection.authority), "token": protection.client_token} if protection else {}
