@@ -90,3 +90,12 @@ def test_a_hash_table_keeps_its_rows_in_order_of_insertion_although_keys_collide
             del model[key]
         assert table.keys[1:].tolist() == [*model]
         assert table.get(arrays.ints(universe))[:, 0].tolist() == [model[key] for key in universe]
+
+
+def test_no_two_resources_share_an_account() -> None:
+    """The keys of a ledger's handlers and of its reservation lie next to the ledger's own."""
+    ids = np.arange(20, dtype=np.int64)
+    roots = np.concatenate([ledgers.ledgers_of(resource, ids) for resource in ledgers.Resource])
+    lanes = ledgers.lane_ids(ids, np.ones_like(ids), np.zeros_like(ids))
+    keys = [*roots, *(roots - 1), *ledgers.handler_keys(roots[:, np.newaxis], lanes).ravel()]
+    assert len(set(keys)) == len(keys)

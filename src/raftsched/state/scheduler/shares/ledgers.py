@@ -2,7 +2,10 @@
 
 A *ledger* is the tree of accounts for one resource: its root, and below that queues, priorities, tenants and lanes. A
 ledger's key is that of its root, and has the `Resource` in its lowest bits. A member's key is a hash of its parent's
-key, plus its own id. If two keys should ever collide, their members would merely share an account.
+key, plus its own id.
+
+Invariant: the keys of different ledgers differ, but for a collision of hashes. Replicas count the leases of different
+resources (accounts.py), so they would not agree on an account that two resources share.
 """
 
 from enum import IntEnum
@@ -36,7 +39,9 @@ def hashed(keys: Ints) -> Ints:
 
 
 def ledgers_of(resource: Resource, ids: Ints) -> Ints:
-    return hashed(ids) & ~RESOURCE_MASK | int(resource)
+    # Queues, tenants and handlers have the same small ids. Without the resource in the hash, their ledgers would be
+    # adjacent numbers, and the keys that are sums, such as those of `handler_keys`, would collide.
+    return hashed(ids + (resource << 56)) & ~RESOURCE_MASK | int(resource)
 
 
 @lru_cache(maxsize=4_096)
