@@ -44,6 +44,10 @@ def fill(store: Store, name: str, rng: random.Random) -> Table:
 
 
 def add_checksums(store: Store) -> None:
+    """As in a node, the format rises first. Only it shows that a row with the checksums' position must exist."""
+    writer = Writer(store)
+    writer.put(store.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(levels.CHECKSUMS)))
+    writer.set_checksum_position(coverage.START)
     migration.advance(Writer(store), 10_000)
     store.commit()
 
@@ -96,9 +100,6 @@ def scan_table(store: Store, name: str) -> None:
 
 @pytest.mark.parametrize("in_key", [False, True])
 def test_a_scan_verifies_the_rows_that_describe_the_format(store: Store, in_key: bool) -> None:
-    writer = Writer(store)
-    writer.put(store.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(levels.CHECKSUMS)))
-    writer.set_checksum_position(coverage.START)
     add_checksums(store)
     for seed in range(10):
         with flipped_bit(store, "meta", random.Random(seed), in_key=in_key), pytest.raises(StoreCorrupt):
