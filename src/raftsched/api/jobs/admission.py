@@ -25,11 +25,8 @@ MAX_WAITING_COST = 10_000
 # A call waits for at most this long, and this part of its timeout. The rest is for the work.
 LONGEST_WAIT_S = 2.0
 _WAIT_FRACTION = 0.5
-# The time for the retry is twice the present wait, within these bounds. Refusals cost time too, so it grows with their
-# recent number, which decays over `_REFUSALS_DECAY_S`.
+# The time for the retry is twice the present wait, within these bounds.
 _RETRY_AFTER_MS = 200, 3_000
-_RETRY_MS_PER_REFUSAL = 4
-_REFUSALS_DECAY_S = 2.0
 _WARN_EVERY_S = 10.0
 
 
@@ -62,8 +59,7 @@ class Admission:
         self._waiting_calls = self._waiting_cost = 0
         # The virtual time: the turn of the latest call that was admitted from a queue.
         self._turn = 0
-        self._refusals = 0.0
-        self._refused_s = self._warned_s = -math.inf
+        self._warned_s = -math.inf
 
     async def enter(self, namespace: str, cost: int, timeout_s: float) -> None:
         """Returns when the call is admitted, after which `leave` must follow. Raises TooManyRequests."""
@@ -134,9 +130,7 @@ class Admission:
             self._warned_s = now_s
             logger.warning("refusing creates beyond this node's capacity", extra={"waiting": self._waiting_calls})
         least_ms, most_ms = _RETRY_AFTER_MS
-        self._refusals = 1 + self._refusals * math.exp((self._refused_s - now_s) / _REFUSALS_DECAY_S)
-        self._refused_s = now_s
-        wanted_ms = max(2_000 * self._wait_s(namespace, now_s), _RETRY_MS_PER_REFUSAL * self._refusals)
+        wanted_ms = 2_000 * self._wait_s(namespace, now_s)
         after_ms = min(max(least_ms, int(wanted_ms)), most_ms)
         message = f"This node gets more jobs than it can create; try again in {after_ms} ms."
         return TooManyRequests(message, retry_after_ms=str(after_ms))

@@ -62,12 +62,6 @@ async def test_a_call_whose_time_runs_out_is_refused_with_a_time_for_the_retry(f
     assert refused.value.metadata == {"retry_after_ms": "200"}
 
 
-async def test_many_refusals_lengthen_the_time_for_the_retry(full: Admission, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admission, "_REFUSALS_DECAY_S", 1e9)
-    refusals = await asyncio.gather(*[full.enter("a", 1, 0) for _ in range(1_000)], return_exceptions=True)
-    assert max(int(one.metadata["retry_after_ms"]) for one in refusals if isinstance(one, TooManyRequests)) == 3_000
-
-
 @pytest.mark.parametrize("was_admitted", [False, True])
 async def test_a_cancelled_call_leaves_its_place_to_the_next(full: Admission, was_admitted: bool) -> None:
     gone, following = await queued(full, "ab", served := [])
