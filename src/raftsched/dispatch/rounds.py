@@ -29,10 +29,8 @@ from raftsched.state.results import Rejected, Result
 # A round waits at most this long for the previous one, which may have been lost in a change of leader. Together with a
 # worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/run_timeouts.py).
 LONGEST_WAIT_S = 0.25
-# On a node that is behind, deadlines expire later (`grace_ms`), so the wait is as long as its delay, up to this bound.
-LONGEST_WAIT_IF_BEHIND_S = 1.0
-# The worker protocol promises a response within 5 s.
-TIMEOUT_S = 5.0 - LONGEST_WAIT_IF_BEHIND_S
+# The worker protocol promises a response within 5 s, which includes the wait for a round.
+TIMEOUT_S = 4.0
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
 # The operations that may have a large payload or result.
@@ -149,7 +147,7 @@ class Rounds:
         now_s = self._polled_s = self._clock.monotonic()
         self.wakes_for_work = self.wakes_for_heartbeats = False
         began_s = [one.began_s for one in self._in_flight if not one.is_flush]
-        if began_s and (wait_s := began_s[-1] + self._patience_s(now_s) - now_s) > 0:
+        if began_s and (wait_s := began_s[-1] + LONGEST_WAIT_S - now_s) > 0:
             if self._creates.follow_reports:
                 self.flush()
             self._propose_creates(are_planned=False)
@@ -182,10 +180,6 @@ class Rounds:
         now_s = self._clock.monotonic()
         awaited_since_s = min([one.awaited_since_s for one in self._in_flight if one.is_measured], default=now_s)
         return max(self.load.delay_ms(now_s), int((now_s - awaited_since_s) * 1000))
-
-    def _patience_s(self, now_s: float) -> float:
-        """Returns how long a round in flight holds up the next."""
-        return min(max(LONGEST_WAIT_S, self.load.delay_ms(now_s) / 1000), LONGEST_WAIT_IF_BEHIND_S)
 
     def _plan(self, now_s: float) -> list[Proposal]:
         planner, pacing = self.planner, self.pacing
