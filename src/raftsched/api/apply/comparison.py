@@ -5,7 +5,6 @@ minutes", or when its interval was asked to start. The name's declaration, the r
 stores the times as they were requested (`AskedTimes`). Applying the same request again therefore does not move the job.
 """
 
-import re
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
@@ -25,6 +24,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
+from raftsched.model.schedule_owners import is_named_schedule
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.commands.update import check_payloads_kept
 from raftsched.state.queries.jobs import JobRecord, get_whole_job
@@ -35,8 +35,6 @@ from raftsched.v1 import apply_pb2, job_pb2
 _MASK = sorted(
     {one.name.partition(".")[0] for one in SETTINGS} - {"namespace", "dependencies", "key"} | {"payload", "labels"}
 )
-# The owner of a task's named schedule; see client/tasks/named_schedules.py.
-_NAMED_SCHEDULE = re.compile(r".+/schedule\.[0-9a-f]{32}")
 
 
 def recurs(job: job_pb2.Job) -> bool:
@@ -229,9 +227,8 @@ class Comparison:
         """
         limit = self._stored.profile.max_runs
         allows_more = bool(limit) and not 0 < self.job.max_runs <= limit
-        return (
-            allows_more and self._stored.row.state == rows.JOB_COMPLETED and bool(_NAMED_SCHEDULE.fullmatch(ctx.owner))
-        )
+        is_completed = self._stored.row.state == rows.JOB_COMPLETED
+        return allows_more and is_completed and is_named_schedule(self.job.name, ctx.owner)
 
     def _moves_run(self, *, is_delay: bool, is_as_before: bool) -> bool:
         """Whether the one-off's run time changes. If not, sets the requested time to the stored time.

@@ -14,7 +14,7 @@ from raftsched.api.jobs.messages import job_message, listed_job, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.new_schedules import future_or_now_ms
 from raftsched.api.jobs.removed import removed_success
-from raftsched.api.jobs.update import update_command
+from raftsched.api.jobs.update import check_identity_kept, update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
@@ -71,6 +71,8 @@ class JobLifecycle:
                     job = removed_success(view, request.job.id)
                     return job_pb2.UpdateJobResponse(job=job, index=self._gate.response_index)
                 stored = job_message(record)
+                if not is_repeated:
+                    check_identity_kept(view, stored, request)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)

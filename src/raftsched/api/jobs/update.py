@@ -20,8 +20,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
+from raftsched.model.schedule_owners import is_named_schedule
 from raftsched.state.rules.occurrences.calendars import FindCalendar
-from raftsched.v1 import job_pb2
+from raftsched.store.environment import View
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration
+from raftsched.v1 import apply_pb2, job_pb2
 
 _SCHEDULES = ("run_at", "cron", "interval")
 _FIXED = ("namespace", "dependencies", "schedule", "key")
@@ -127,6 +131,20 @@ def update_command(
         changes_payload=changes_payload,
         changes_schedule=changes_schedule,
     )
+
+
+def check_identity_kept(view: View, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> None:
+    """Raises InvalidField if the update gives a task's named schedule another handler or name.
+
+    The task would no longer find the job: `schedule` would add a second one, and `unschedule` would leave it running.
+    """
+    for name in ("handler", "name"):
+        if name in request.update_mask.paths and getattr(request.job, name) != getattr(stored, name):
+            key = declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, stored.namespace, stored.name)
+            declared = get_declaration(view, key)
+            if declared and declared.id == stored.id and is_named_schedule(stored.name, declared.owner):
+                message = "cannot be changed in a task's named schedule; schedule another one, and cancel this job"
+                raise InvalidField(message, field=f"job.{name}")
 
 
 def _with_times(request: job_pb2.UpdateJobRequest, now_ms: int) -> job_pb2.UpdateJobRequest:

@@ -7,7 +7,6 @@ touch these jobs, because they manage only the applications whose names begin wi
 
 import asyncio
 import contextlib
-import hashlib
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Generic, ParamSpec, Protocol, runtime_checkable
@@ -25,6 +24,7 @@ from raftsched.client.transport import blocking
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.slots import Slots
 from raftsched.client.types.values import JobSpec
+from raftsched.model.schedule_owners import application_of
 from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")
@@ -117,7 +117,7 @@ class OutgoingSchedule:
         self.request = build(
             apply_pb2.ApplyRequest,
             namespace=origin.namespace,
-            application=f"schedule.{hashlib.sha256(job_name.encode()).hexdigest()[:32]}",
+            application=application_of(job_name),
             prune=spec is None,
             request_id=request_id,
         )

@@ -11,14 +11,17 @@ from typing import Any
 import pytest
 
 from raftsched.client import (
+    BulkKind,
     CannotCallHere,
     DeadlineExceeded,
     InvalidField,
     JitterMode,
     Job,
+    JobSpec,
     JobState,
     OverlapPolicy,
     PermissionDenied,
+    RetryPolicy,
     Role,
     Worker,
     current_context,
@@ -220,6 +223,56 @@ def test_a_deployment_leaves_the_schedules_alone_until_they_are_scheduled_again(
     changed.recurring(job.name.partition("@")[2], cron=job.cron).schedule(**changed.arguments(job.payload))
     after = app.client.get("digest@a")
     assert (after.id, after.priority, after.next_run_time) == (job.id, 5, job.next_run_time)
+
+
+@pytest.mark.parametrize("field", ["handler", "name"])
+def test_an_update_by_hand_cannot_take_a_schedule_from_its_task(cluster: LocalCluster, field: str) -> None:
+    changes: Any = {field: "count_down"}
+    digest.recurring("a", every=HOUR).schedule(1)
+    with pytest.raises(InvalidField, match="named schedule") as refused:
+        app.client.update("digest@a", **changes)
+    assert refused.value.field == f"job.{field}"
+    app.client.update("digest@a", handler="digest", name="digest@a", priority=4)
+    cluster.advance(HOUR)
+    digest.unschedule("a")
+    cluster.advance(HOUR)
+    assert runs == [1]
+
+    similar = app.client.ensure_job(JobSpec("digest", name="digest@b", every=HOUR))
+    assert getattr(app.client.update(similar.id, **changes), field) == "count_down"
+
+
+def test_a_schedule_meets_bulk_actions_and_a_replay() -> None:
+    worker, failing = Worker(namespace="replayed"), {"a", "b"}
+
+    @worker.task(name="report", retry=RetryPolicy(max_attempts=1))
+    def report(name: str) -> None:
+        if name in failing:
+            raise ValueError(name)
+        ran.append(name)
+
+    ran: list[str] = []
+    with LocalCluster(worker, raise_errors=False) as cluster:
+
+        def after_an_hour(kind: BulkKind) -> list[str]:
+            ran.clear()
+            worker.client.create_bulk_action(kind, handler="report")
+            cluster.advance(HOUR / 2)
+            report.recurring("a", every=HOUR).schedule("new")
+            cluster.advance(HOUR / 2)
+            return sorted(ran)
+
+        for name in "ab":
+            report.recurring(name, every=HOUR).schedule(name)
+        cluster.advance(HOUR + HOUR / 4)
+        failing.clear()
+        # A replay keeps its arguments, and `schedule` keeps a pause.
+        assert after_an_hour(BulkKind.REPLAY_DEAD_LETTERS) == ["a", "b", "b", "new"]
+        assert after_an_hour(BulkKind.PAUSE_JOBS) == []
+        # The new job of "a" has its first tick half an hour after this hour.
+        assert after_an_hour(BulkKind.CANCEL_JOBS) == []
+        cluster.advance(HOUR)
+        assert ran == ["new"]
 
 
 def test_the_role_application_changes_the_schedules_of_its_own_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
