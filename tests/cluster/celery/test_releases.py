@@ -28,8 +28,7 @@ def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
     wanted = [f"celery=={release}.*", f"kombu=={release}.*", "billiard<4.3"]
     install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--compile-bytecode", "--no-deps"]
     subprocess.run([*install, f"--python={sys.executable}", f"--target={packages}", *wanted], check=True)
-    # The tests of a later release's features are skipped, which CI would count as failures.
-    environment = {**os.environ, "PYTHONPATH": str(packages), "CI": ""}
+    environment = {**os.environ, "PYTHONPATH": str(packages)}
     version = subprocess.check_output([sys.executable, "-m", "celery", "--version"], env=environment, text=True)
     assert version.startswith(f"{release}.")
     command = [
@@ -40,6 +39,8 @@ def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
         "-n",
         "3",
         f"--basetemp={tmp_path / 'run'}",
+        # It needs the newest release, and with CI set, a skipped test fails.
+        "-k=not test_a_lost_task_that_celery_retries_leaves_no_dead_letter",
         Path(__file__).parent,
     ]
     run = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
