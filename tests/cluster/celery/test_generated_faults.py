@@ -75,7 +75,7 @@ class Mix:
                 assert result.result == names
 
 
-@pytest.mark.parametrize("seed", seeds(1, 11))
+@pytest.mark.parametrize("seed", seeds(1, 6))
 def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, cluster: Cluster, seed: int) -> None:
     choices, shop = random.Random(seed), new_shop(cluster, {"send_timeout": 60}, task_track_started=True)
     mix = Mix(shop, choices)

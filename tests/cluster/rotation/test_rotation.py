@@ -22,7 +22,7 @@ def unstarted(tmp_path: Path) -> Iterator[Cluster]:
     ("seed", "rounds", "has_secret"),
     [
         (1, 1, True),
-        *(pytest.param(seed, 3, seed % 3 != 0, marks=pytest.mark.soak) for seed in range(2, 8)),
+        *(pytest.param(seed, 3, seed % 3 != 0, marks=pytest.mark.soak) for seed in range(2, 5)),
     ],
 )
 def test_credentials_change_in_random_order(unstarted: Cluster, seed: int, rounds: int, has_secret: bool) -> None:

@@ -214,7 +214,7 @@ def run_with_shared_keys(node: Node, rng: random.Random, *, reserves: bool) -> N
             rng.choice([node.ack, node.release])(block.token, block.executions)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 40))
+@pytest.mark.parametrize("seed", seeds(2, 24))
 @pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

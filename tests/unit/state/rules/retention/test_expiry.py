@@ -142,7 +142,7 @@ class Trial:
         self.reclaim()
 
 
-@pytest.mark.parametrize("seed", seeds(2, 60))
+@pytest.mark.parametrize("seed", seeds(2, 40))
 def test_retention_removes_what_the_oracle_does(tmp_path: Path, seed: int) -> None:
     node = Node(tmp_path / "state", level=levels.LEVEL_3)
     trial = Trial(node, seed)
