@@ -186,6 +186,7 @@ KEY_VALUES = 6  # Dedup keys have versions and large or final values, can be del
 START_CLAIMS = 6  # A worker can claim starts on its stream, give its runs a grace time, and cancel by a report.
 REMEMBERED_APPLIES = 6  # An apply's request id can be stored although the apply has changed nothing.
 TICKS_OUTLAST_PRUNES = 6  # A job does not repeat a tick that a pruned job of its name has fired early.
+BATCHED_CATCH_UP = 6  # Jobs that run all their missed ticks fire in batches while they are behind.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
 

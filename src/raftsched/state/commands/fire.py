@@ -69,8 +69,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         context.prefetcher.for_later("payloads", taken.jobs[heads.records["payload_bytes"] > 0])
         if (put_back := _fire_jobs(context, heads, taken.due_ms)) is not None:
             count -= put_back
-            # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
-            # budget, and those with further missed ticks to run.
+            # Due jobs may have been put back: those beyond the budget, and those with further missed ticks to run.
             due_ms = context.due.next_due_ms(shards)
             more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
@@ -116,14 +115,19 @@ def checked_shards(command: command_pb2.Fire) -> list[int]:
 
 
 def _fire_jobs(context: ApplyContext, heads: JobHeads, due_ms: Ints) -> int | None:
-    """Fires jobs that have left the due index. If any had to fire singly, returns how many of those were put back."""
+    """Fires jobs that have left the due index.
+
+    Returns how many were put back without firing, or None if none of the jobs can be due again already.
+    """
     if True in (heads.records["state"] != rows.JOB_WAITING).tobytes():
         raise ImpossibleState("a job is in the due index although its state is not WAITING")
     plan = FirePlan(context, heads, due_ms)
     _start_executions(context, heads, plan)
     _advance_jobs(context, heads, plan)
     heads.write()
-    return _fire_singly(context, heads, plan) if True in plan.fires_singly.tobytes() else None
+    if True in plan.fires_singly.tobytes():
+        return _fire_singly(context, heads, plan)
+    return 0 if True in plan.runs_in_turn.tobytes() else None
 
 
 def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:

@@ -2,7 +2,9 @@
 
 This is the fast path of firing. Punctual jobs are decided by array operations, whatever their schedules and settings.
 It also covers the two cases that can hit millions of jobs at once under the default policies: missed ticks after an
-outage, and a previous run that is unfinished. All else is left to fire_singly.py, with which this path must agree.
+outage, and a previous run that is unfinished. And it covers late jobs that run all their ticks: if those cost several
+times as much as punctual ones, a busy cluster that has fallen behind would never catch up. All else is left to
+fire_singly.py, with which this path must agree.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,13 +13,14 @@ from typing import NamedTuple
 
 import numpy as np
 
+from raftsched.model import levels
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import fire_singly
-from raftsched.state.rules.occurrences import ran_ahead, skipped
+from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.jobs.job_heads import JobHeads
@@ -57,6 +60,8 @@ class FirePlan:
         self.next_ms = np.zeros(due_ms.size, np.int64)
         # Whether the occurrence is skipped, because an earlier run is unfinished.
         self.overlaps = np.zeros(due_ms.size, np.bool_)
+        # Whether the job is late, but runs `fire_ms` and then `next_ms`, which may be due already.
+        self.runs_in_turn = np.zeros(due_ms.size, np.bool_)
         # Whether the job has a start deadline, `max_runs`, or an overlap policy that lists its unfinished executions.
         self.needs_tracking = self._having(lambda traits: not traits.fires_in_batches)
 
@@ -110,12 +115,42 @@ class FirePlan:
         if context.rewind.epoch:
             is_irregular |= self.fire_ms <= context.rewind.ran_until_ms
         # `_catch_up` implements only the default policy, which runs the latest tick.
-        has_own_catch_up = self._having(lambda traits: not traits.fires_latest_only)
-        self.fires_singly |= ticking & has_own_catch_up & (is_behind | is_missed)
+        is_late = ticking & self._having(lambda traits: not traits.fires_latest_only) & (is_behind | is_missed)
+        if context.level >= levels.BATCHED_CATCH_UP and True in is_late.tobytes():
+            self._run_in_turn(is_late & (self.next_ms != 0) & ~(self.needs_tracking | self.overlaps))
+            ticking &= ~self.runs_in_turn
+        self.fires_singly |= ticking & is_late
         # The tracking policies were checked for `fire_ms`, and may decide otherwise for a later tick.
         self.fires_singly |= ticking & self.needs_tracking & is_irregular
         if np.count_nonzero(late := ticking & is_irregular & ~self.fires_singly):
             self._catch_up(late)
+
+    def _run_in_turn(self, late: Mask) -> None:
+        """Sets `runs_in_turn` for those of the late jobs that skip no tick."""
+        context, heads, count = self._context, self._heads, cache(self._count_due_ticks)
+        most = (catch_up.ticks_in_turn(one.message) for one in context.catalog.by_id(heads["profile"][late].tolist()))
+        self.runs_in_turn[late] = [
+            limit > 1 and 0 < count(schedule, tick_ms, context.now_ms - jitter_ms) <= limit
+            for limit, (_, schedule, tick_ms, jitter_ms) in zip(most, self._each(late), strict=True)
+        ]
+        chosen = self.runs_in_turn
+        catch_up.advanced_many(
+            context, heads["schedule"][chosen], heads.ids[chosen], (self.next_ms + self.jitter_ms)[chosen]
+        )
+
+    def _count_due_ticks(self, schedule: int, tick_ms: int, until_ms: int) -> int:
+        """Counts the ticks from `tick_ms`, which has a known successor, up to `until_ms`.
+
+        Returns 0 if the tick table does not show their number or lacks the next one, or if `tick_ms` may have run
+        before the clock was set back.
+        """
+        timetable = self._timetable(schedule)
+        if not timetable.holds(tick_ms) or ran_ahead.any_has_run(self._context, tick_ms):
+            return 0
+        if not timetable.is_interval and timetable.omitted(tick_ms, timetable.after(tick_ms) or 0):
+            return 0
+        latest_ms, _, later = timetable.latest(tick_ms, until_ms)
+        return 0 if timetable.is_cut_off(latest_ms, until_ms) else 1 + later
 
     def _catch_up(self, chosen: Mask) -> None:
         """Moves jobs to their latest due tick, and records the ticks that they pass."""

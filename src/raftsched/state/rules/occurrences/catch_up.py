@@ -16,7 +16,8 @@ from raftsched.model.limits import CATCH_UP_MAX, CATCH_UP_NONE_WINDOW_MS, MISSED
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
 
@@ -120,6 +121,30 @@ def caught_up(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """
     context.writer.delete(context.tables.meta, meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + packed_job)
     context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_TICK_NUMBER))
+
+
+def advanced_many(context: ApplyContext, schedules: Ints, jobs: Ints, due_ms: Ints) -> None:
+    """Does `keep_ticks` for the jobs whose next due time is missed, and `caught_up` for the others.
+
+    Each job's policy must run more than one missed tick.
+    """
+    writer, tables, kept, released, numbers = context.writer, context.tables, [], [], []
+    for schedule, packed_job, next_ms in zip(schedules.tolist(), arrays.as_keys(jobs), due_ms.tolist(), strict=True):
+        key = meta_keys.META_KEEP_TICKS + keys.pack_small_id(schedule) + packed_job
+        if is_missed(next_ms, context.now_ms):
+            kept.append(key)
+        else:
+            released.append(key)
+            numbers.append(keys.extra(packed_job, keys.EXTRA_TICK_NUMBER))
+    if missing := [key for key, row in zip(kept, writer.get_each(tables.meta, kept), strict=True) if row is None]:
+        writer.put_same(tables.meta, missing, b"")
+    writer.delete_each(tables.meta, released)
+    writer.delete_each(tables.extras, numbers)
+
+
+def ticks_in_turn(settings: command_pb2.Profile) -> int:
+    """Returns `max_ticks_to_run`, or 0 if a window or an interval has a say too."""
+    return 0 if settings.catch_up_window_ms or settings.catch_up_interval_ms else max_ticks_to_run(settings)
 
 
 def max_ticks_to_run(settings: command_pb2.Profile) -> int:

@@ -11,12 +11,16 @@ from raftsched.model import levels
 from raftsched.state.memory import next_ticks
 from raftsched.state.results import Fired
 from raftsched.state.rules.firing.fire_plan import FirePlan
+from raftsched.store.meta.meta_keys import META_KEEP_TICKS
 from raftsched.v1 import job_pb2
 from tests.soak import seeds
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, minute, minutely
 
 CATCH_UP: list[dict[str, int]] = [
     {"catch_up": job_pb2.CATCH_UP_POLICY_ALL},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW, "catch_up_limit": 1},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW, "catch_up_limit": 2},
     {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "catch_up_interval_ms": 5_000},
     {"catch_up": job_pb2.CATCH_UP_POLICY_NONE},
     {"catch_up_window_ms": 10_000},
@@ -45,12 +49,13 @@ def history(node: Node, seed: int) -> list[object]:
     """Runs jobs through delays and overlaps. A node of level 3 rises while only some of its due jobs have fired."""
     chance = random.Random(seed)
     jobs = [job for _ in range(30) for job in node.create(2, **any_settings(chance))]
-    session, minutes = node.open_session(ttl_ms=3_600_000), 0
+    session, minutes, flags = node.open_session(ttl_ms=3_600_000), 0, []
     for number in range(6):
         minutes += chance.choice((1, 1, 3))
         node.now_ms = minute(minutes) + chance.choice((0, 900, 25_000))
         node.fire(7)
-        if number == 1:
+        flags.append([key for key, _ in node.table("meta") if key.startswith(META_KEEP_TICKS)])
+        if number == 1 and node.machine.level == levels.LEVEL_3:
             node.do(command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
         while node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=40)).more:
             pass
@@ -60,16 +65,16 @@ def history(node: Node, seed: int) -> list[object]:
     node.check()
     runs = [[(one.scheduled_for_ms, one.fired_ms, one.status) for one in node.executions_of(job)] for job in jobs]
     heads = [(row.state, row.scheduled_for_ms) for row in map(node.job, jobs)]
-    return [*runs, *heads, node.table("skipped"), sorted(node.table("due"))]
+    return [*runs, *heads, *flags, node.table("skipped"), sorted(node.table("due"))]
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4])
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4, levels.HIGHEST])
 @pytest.mark.parametrize("seed", seeds(2, 12))
 def test_any_mix_fires_as_it_does_singly(
-    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    node: Node, node_level: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     found = history(node, seed)
-    reference = Node(tmp_path / "reference")
+    reference = Node(tmp_path / "reference", level=node_level)
     monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))
     assert found == history(reference, seed)
     reference.machine.close()
@@ -103,3 +108,16 @@ def test_a_large_fire_is_light_unless_it_records_skipped_ticks(node: Node) -> No
     assert node.want(Fired, fire).is_light
     node.advance(MINUTE_MS)
     assert not node.want(Fired, fire).is_light
+
+
+@pytest.mark.parametrize("node_level", [levels.HIGHEST])
+@pytest.mark.parametrize("schedule", [{"every_ms": MINUTE_MS}, {"ticks_ms": minutely(40), "expression": "* * * * *"}])
+def test_late_jobs_that_run_all_their_ticks_fire_in_whole_batches(node: Node, schedule: dict[str, Any]) -> None:
+    settings = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW}
+    jobs = node.create(2_000, due_ms=minute(1), **settings, **schedule)
+    node.now_ms = minute(3) + 5_000
+    fires = [node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=2_000)) for _ in range(3)]
+    assert [(one.count, one.more) for one in fires] == [(2_000, True), (2_000, True), (2_000, False)]
+    assert sorted(one.scheduled_for_ms for one in node.executions_of(jobs[-1])) == [minute(1), minute(2), minute(3)]
+    assert not [key for key, _ in node.table("meta") if key.startswith(META_KEEP_TICKS)]
+    node.check()
