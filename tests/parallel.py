@@ -2,6 +2,7 @@
 
 There are two pools of forks. One runs the tests that depend on real time, because they use processes, sockets or
 threads. The other runs the CPU-bound tests at a lower priority, so they use the cores while the first pool waits.
+Tests marked `needs_cores` run in one further fork, once the first pool has ended.
 With pytest-xdist, each of these processes would import and collect the whole suite again.
 
 Importing a test module must not start a thread or use gRPC, since neither survives a fork.
@@ -90,10 +91,13 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     has_errors = session.testsfailed and not options.continue_on_collection_errors
     if not options.forks or options.collectonly or options.usepdb or has_errors:
         return None
-    real_time = Pool([item for item in session.items if not item.nodeid.startswith(CPU_BOUND)], 0)
-    cpu_bound = Pool([item for item in session.items if item.nodeid.startswith(CPU_BOUND)], NICENESS)
+    last = [item for item in session.items if item.get_closest_marker("needs_cores")]
+    others = [item for item in session.items if not item.get_closest_marker("needs_cores")]
+    real_time = Pool([item for item in others if not item.nodeid.startswith(CPU_BOUND)], 0)
+    cpu_bound = Pool([item for item in others if item.nodeid.startswith(CPU_BOUND)], NICENESS)
     cores = len(os.sched_getaffinity(0))
-    _Parent(session, [real_time] * options.forks + [cpu_bound] * min(options.forks, cores)).run()
+    pools = [real_time] * options.forks + [cpu_bound] * min(options.forks, cores)
+    _Parent(session, pools, Pool(last, 0) if last else None).run()
     if session.shouldfail:
         raise session.Failed(session.shouldfail)
     if session.shouldstop:
@@ -121,12 +125,14 @@ def _time_limit_s(item: pytest.Item) -> float:
 class _Parent:
     """Starts the forks, and passes their reports to pytest. `pools` has the pool of each fork.
 
+    A fork for the pool `last` starts once all forks of the first pool have ended.
+
     A fork sends either a serialized report, or None to request a test. The response to a request is an index into
     `session.items`, or None at the end.
     """
 
-    def __init__(self, session: pytest.Session, pools: list[Pool]) -> None:
-        self._session, self._config, self._pools = session, session.config, pools
+    def __init__(self, session: pytest.Session, pools: list[Pool], last: Pool | None) -> None:
+        self._session, self._config, self._pools, self._last = session, session.config, pools, last
         self._indexes = {item: index for index, item in enumerate(session.items)}
         self._forks: dict[Connection, _Fork] = {}
 
@@ -203,6 +209,10 @@ class _Parent:
             self._start(fork.number)
         elif code:
             self._session.shouldfail = message
+        elif self._last and all(self._pools[other.number] is not self._pools[0] for other in self._forks.values()):
+            # Number 0 belongs to the first pool, so it is free now, along with its ports.
+            self._pools[0], self._last = self._last, None
+            self._start(0)
 
 
 class _Child:

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.cluster
 
 BEFORE = PREVIOUS.level
 PIN_LEVEL = "--upgrade-hold"
+HEAVY = (pytest.mark.soak, pytest.mark.needs_cores)
 
 
 # The upgrade from 0.3.0 skips a release, and runs the migrations of level 4 under load.
@@ -38,9 +39,9 @@ PIN_LEVEL = "--upgrade-hold"
     [
         (PREVIOUS, "first", 200),
         (PREVIOUS, "last", 200),
-        pytest.param(PREVIOUS, "first", 2_000, marks=pytest.mark.soak),
-        pytest.param(PREVIOUS, "last", 2_000, marks=pytest.mark.soak),
-        pytest.param(THIRD, "last", 2_000, marks=pytest.mark.soak),
+        pytest.param(PREVIOUS, "first", 2_000, marks=HEAVY),
+        pytest.param(PREVIOUS, "last", 2_000, marks=HEAVY),
+        pytest.param(THIRD, "last", 2_000, marks=HEAVY),
     ],
     ids=str,
 )

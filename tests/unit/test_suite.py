@@ -79,6 +79,24 @@ def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> N
     assert first_files.strip() == second_files.strip() == "1 in test_some.py"
 
 
+def test_a_test_that_needs_the_cores_runs_after_the_others_in_real_time(tmp_path: Path) -> None:
+    tests = """
+import pathlib, pytest
+HERE = pathlib.Path(__file__).parent
+
+@pytest.mark.needs_cores
+@pytest.mark.parametrize("turn", range(2))
+def test_heavy(turn):
+    assert len([*HERE.glob("*.done")]) == 9 + turn
+    (HERE / f"heavy-{turn}.done").touch()
+
+@pytest.mark.parametrize("number", range(9))
+def test_light(number):
+    (HERE / f"{number}.done").touch()
+"""
+    assert "11 passed" in outcome_of(tmp_path, {"test_some.py": tests}, "-n3")
+
+
 def test_a_test_that_hangs_ends_at_the_scaled_time_limit(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, "-n1", RAFTSCHED_TEST_TIMEOUT_SCALE="0.001")
