@@ -41,9 +41,13 @@ class Nodes:
     async def leader(self) -> LiveNode:
         found: list[LiveNode] = []
 
-        def has_leader() -> bool:
-            # A deposed leader may believe for a while that it leads, but not that it has a quorum.
-            found[:] = [node for node in self.nodes.values() if node.replica.is_leader and node.replica.has_quorum]
+        async def leads(node: LiveNode) -> bool:
+            # A deposed leader may believe for a while that it leads, but not that it has a quorum. Only the node's own
+            # thread may ask, because a new leader is still filling in its followers' progress.
+            return await asyncio.wrap_future(node.call(lambda: node.replica.is_leader and node.replica.has_quorum))
+
+        async def has_leader() -> bool:
+            found[:] = [node for node in [*self.nodes.values()] if await leads(node)]
             return bool(found)
 
         await eventually(has_leader)
