@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.profile_columns import Traits
@@ -116,7 +115,7 @@ class FirePlan:
             is_irregular |= self.fire_ms <= context.rewind.ran_until_ms
         # `_catch_up` implements only the default policy, which runs the latest tick.
         is_late = ticking & self._having(lambda traits: not traits.fires_latest_only) & (is_behind | is_missed)
-        if context.level >= levels.BATCHED_CATCH_UP and True in is_late.tobytes():
+        if True in is_late.tobytes() and catch_up.runs_in_batches(context):
             self._run_in_turn(is_late & (self.next_ms != 0) & ~(self.needs_tracking | self.overlaps))
             ticking &= ~self.runs_in_turn
         self.fires_singly |= ticking & is_late

@@ -142,6 +142,11 @@ def advanced_many(context: ApplyContext, schedules: Ints, jobs: Ints, due_ms: In
     writer.delete_each(tables.extras, numbers)
 
 
+def runs_in_batches(context: ApplyContext) -> bool:
+    """Whether late jobs that skip no tick may fire without a Plan. Below level 6, each fires singly."""
+    return context.level >= levels.BATCHED_CATCH_UP
+
+
 def ticks_in_turn(settings: command_pb2.Profile) -> int:
     """Returns `max_ticks_to_run`, or 0 if a window or an interval has a say too."""
     return 0 if settings.catch_up_window_ms or settings.catch_up_interval_ms else max_ticks_to_run(settings)
