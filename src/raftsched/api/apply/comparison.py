@@ -17,6 +17,7 @@ from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
 from raftsched.api.jobs.update import update_command
 from raftsched.api.schedules.recurrence import schedule_of_cron
+from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs import delays, validate
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.inputs.settings import job_settings, profile_bytes
@@ -24,7 +25,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
-from raftsched.model.schedule_owners import is_named_schedule
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.commands.update import check_payloads_kept
 from raftsched.state.queries.jobs import JobRecord, get_whole_job

@@ -13,6 +13,7 @@ from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar, resolve_hashed
 from raftsched.common.descriptors import is_list
+from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
@@ -20,7 +21,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
-from raftsched.model.schedule_owners import is_named_schedule
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys

@@ -24,7 +24,7 @@ from raftsched.client.transport import blocking
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.slots import Slots
 from raftsched.client.types.values import JobSpec
-from raftsched.model.schedule_owners import application_of
+from raftsched.common.schedule_owners import application_of
 from raftsched.v1 import apply_pb2
 
 P = ParamSpec("P")
