@@ -7,15 +7,15 @@ per case. The times under `us` are microseconds of CPU time per job or execution
 """
 
 import argparse
+import cProfile
 import json
+import pstats
 import struct
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -23,9 +23,6 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Fired, Leased, Result
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
-
-if TYPE_CHECKING:
-    import cProfile
 
 START_MS = 1_800_000_000_000
 NODE = 1
@@ -177,21 +174,7 @@ def drain(bench: Bench, session: int, jobs: int, batch: int) -> None:
         done += count
 
 
-def profiler() -> "cProfile.Profile":
-    """Returns a cProfile profiler.
-
-    When this file runs as a script, bench/ is first on sys.path, and bench/profile.py would shadow the standard
-    `profile` module that cProfile imports. So this function removes bench/ from the path first.
-    """
-    sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
-    import cProfile
-
-    return cProfile.Profile()
-
-
-def print_profile(profile: "cProfile.Profile") -> None:
-    import pstats
-
+def print_profile(profile: cProfile.Profile) -> None:
     pstats.Stats(profile).sort_stats("tottime").print_stats(25)
 
 
@@ -204,7 +187,7 @@ def main() -> None:
     parser.add_argument("--profile", action="store_true", help="print a cProfile report")
     arguments = parser.parse_args()
     for case in arguments.case or CASES:
-        profile = profiler() if arguments.profile else None
+        profile = cProfile.Profile() if arguments.profile else None
         if profile:
             profile.enable()
         result = run(arguments.jobs, arguments.batch, arguments.commit_every, CASES[case])

@@ -1,43 +1,39 @@
-"""Measures the mixed workload on a cluster with two workers, and compares it with plain no-op jobs.
+"""Measures the mixed workload on a cluster with two workers.
 
     python -m bench.midnight [--due 100000] [--registered 400000] [--also keys] [--spread-s 10] [--mixes 20]
     python -m bench.midnight --protected
-    python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY --alone
+    python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY
 
 The mixed workload consists of jobs with many different settings that all come due at once, as they do at midnight. A
 trait is a group of such settings; docs/benchmark-methods.md lists the traits.
 
 Output fields:
 * drain_per_s: executions per second, from the first due time until the last completion is confirmed.
-* of_plain: the median ratio of that rate to the rate of the preceding run of plain jobs.
 * of_open: with --protected, the median ratio to the rate of a cluster without TLS and authentication.
 * written_bytes_per_execution: what each node wrote to its log and store during the drain.
 * stored_bytes_per_job, stored_bytes_per_execution: the used pages of one node's store before the drain, and their
   growth during it.
 * last_late_s: the time from the last due time until the last completion is confirmed.
 * node_mib: the highest private memory of any node.
-
-`python -m bench.hot_bucket --help` explains the other fields.
+* start_delay_ms: the time from the first due time to the handler call, by the worker's clock.
+* cpu_us_per_execution: each process's user and system time, from 1 s before the due time to the end.
+* disk_bytes_per_execution: the growth of one node's files. LMDB reuses pages, so this is less than the bytes written.
+* commits: the LMDB commits of each node's log and store during the drain. Each flushes the disk at least once.
 """
 
 import argparse
 import json
 import sys
 import tempfile
-from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench import hot_bucket
 from bench.midnight.drain import SLOWEST_CREATES_PER_S, Setup, one_run
 from bench.midnight.load import Load, add_options, loads_of
 from bench.midnight.stores import filled_store_of
 from bench.support.machine import OUT, describe_run
-
-PLAIN_JOBS = 200_000
-LOADS_PER_PLAIN = 5
 
 
 def measure(load: Load, setup: Setup) -> dict[str, Any]:
@@ -55,23 +51,7 @@ def run_in_pairs(load: Load, setup: Setup, baseline: Setup, against: str, rounds
     return summary(load, runs, against)
 
 
-def run_interleaved(loads: Sequence[Load], setup: Setup, arguments: argparse.Namespace) -> list[dict[str, Any]]:
-    """Runs every load in each round, and compares each run with the most recent run of plain jobs."""
-    plain = hot_bucket.parse(
-        [f"--jobs={PLAIN_JOBS}", f"--nodes={setup.nodes}", f"--python={arguments.plain_python or arguments.python}"]
-    )
-    runs: list[list[dict[str, Any]]] = [[] for _ in loads]
-    for _ in range(arguments.rounds):
-        for number, load in enumerate(loads):
-            if number % LOADS_PER_PLAIN == 0:
-                plain_per_s = hot_bucket.one_run(plain).result["drain_per_s"]
-            run = measure(load, setup)
-            runs[number].append({**run, "plain_per_s": plain_per_s})
-            print(number, plain_per_s, run["drain_per_s"], run["cpu_us_per_execution"], file=sys.stderr)
-    return list(map(summary, loads, runs))
-
-
-def summary(load: Load, runs: list[dict[str, Any]], against: str | None = "plain") -> dict[str, Any]:
+def summary(load: Load, runs: list[dict[str, Any]], against: str | None = None) -> dict[str, Any]:
     ratios = [run["drain_per_s"] / run[f"{against}_per_s"] for run in runs if against]
     return {
         "due": load.due,
@@ -95,7 +75,6 @@ def main() -> None:
         help="lowest expected create rate; sets the due time",
     )
     parser.add_argument("--python", default=sys.executable, help="interpreter of nodes and workers")
-    parser.add_argument("--plain-python", help="interpreter for the runs of plain jobs (--python)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3))
     parser.add_argument(
         "--handler-ms",
@@ -111,9 +90,7 @@ def main() -> None:
         help="with --stores, the time for nodes and workers to start (20)",
     )
     parser.add_argument("--prepare", action="store_true", help="with --stores, only fill the stores")
-    baseline = parser.add_mutually_exclusive_group()
-    baseline.add_argument("--alone", action="store_true", help="compare with nothing")
-    baseline.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
+    parser.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
     parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in build/bench")
     arguments = parser.parse_args()
     if arguments.stores and (arguments.protected or arguments.start_s >= 60):
@@ -132,10 +109,8 @@ def main() -> None:
     )
     if arguments.protected:
         loads = [run_in_pairs(load, setup, replace(setup, protected=False), "open", rounds) for load in wanted]
-    elif arguments.alone:
-        loads = [summary(load, [measure(load, setup) for _ in range(rounds)], None) for load in wanted]
     else:
-        loads = run_interleaved(wanted, setup, arguments)
+        loads = [summary(load, [measure(load, setup) for _ in range(rounds)]) for load in wanted]
     text = json.dumps({"benchmark": name, **describe_run(None), "loads": loads}, indent=2)
     out = arguments.out or OUT / f"{name}.json"
     out.parent.mkdir(parents=True, exist_ok=True)

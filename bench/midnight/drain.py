@@ -94,8 +94,7 @@ def drain(cluster: Cluster, load: Load, due_ms: int, ahead_ms: int = 0) -> dict[
         # A linearizable read makes the node commit its store, so that the last writes are counted too.
         with client_of(cluster, [address]) as client:
             client.get_execution(1, linearizable=True)
-    used = costs(load.due, before, before, take_snapshot(cluster))
-    del used["disk_bytes_per_job_created"]
+    used = costs(load.due, before, take_snapshot(cluster))
     return {
         "node_mib": max(memory.peaks_mib().values()),
         "stored_bytes_per_job": round(jobs_bytes / load.registered),

@@ -7,6 +7,7 @@ It prints one JSON object per load. `us` has the microseconds per execution for 
 """
 
 import argparse
+import cProfile
 import json
 import os
 import shutil
@@ -16,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.apply_hot_path import Bench, print_profile, profiler
+from bench.apply_hot_path import Bench, print_profile
 from bench.midnight.load import QUEUES, Load, add_options, loads_of
 from bench.midnight.stores import DUE_MS, filled_store
 from bench.support.dirty_pages import DirtyPages
@@ -107,7 +108,7 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
     bench = CountingBench(store, arguments.commit_every, counts_pages=arguments.pages)
     before = read_process(os.getpid())
     if arguments.profile:
-        with profiler() as profile:
+        with cProfile.Profile() as profile:
             drain(bench, load, arguments.lease_size)
         print_profile(profile)
     else:

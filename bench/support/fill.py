@@ -10,24 +10,19 @@ import random
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.node import identity
 from raftsched.node.config import DEFAULT_CLUSTER_ID
 from raftsched.node.identity import Identity
-from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
-from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.environment import Store
-from raftsched.store.jobs import job_table
-from raftsched.v1 import job_pb2, workflow_pb2
+from raftsched.v1 import job_pb2
 
 NODE = 1
 QUEUE = "default"
@@ -40,21 +35,6 @@ COMMIT_EVERY = 200_000
 # still touches only a bounded part of the index.
 LATER_STEP_MS = 20
 LATER_SPREAD_MS = 3_600_000
-
-# The steps of the benchmark's workflow, each with the steps that it depends on.
-WORKFLOW = {"fetch": [], "resize": ["fetch"], "scan": ["fetch"], "publish": ["resize", "scan"], "notify": ["publish"]}
-
-
-def workflow_command(due_ms: int, now_ms: int) -> command_pb2.Command:
-    """Returns a command that creates another copy of WORKFLOW each time that it is applied."""
-    nodes = [
-        workflow_pb2.WorkflowNode(name=name, job={"handler": "noop"}, depends_on=upstreams)
-        for name, upstreams in WORKFLOW.items()
-    ]
-    nodes[0].job.run_at.FromMilliseconds(due_ms)
-    command = create_workflow_command(nodes, "unused", now_ms)
-    command.create_jobs.key = ""
-    return command
 
 
 def profile(handler: str) -> bytes:
@@ -83,14 +63,14 @@ class Registry:
     `directory` corresponds to a node's "state" directory.
     """
 
-    def __init__(self, directory: Path, *, seed: int = 1, level: int = levels.HIGHEST) -> None:
+    def __init__(self, directory: Path, *, seed: int = 1) -> None:
         self.directory = directory
         self._random = random.Random(seed)
         self.machine = Machine(Store(directory), node_id=NODE)
         self.now_ms = max(self.machine.now_ms, time.time_ns() // 1_000_000)
         self.jobs = self.machine.counters.jobs
         # Raise the level (feature version) before adding jobs, while there is nothing to migrate.
-        for higher in range(self.machine.level + 1, level + 1):
+        for higher in range(self.machine.level + 1, levels.HIGHEST + 1):
             self.apply(command_pb2.Command(set_level={"level": higher, "release": levels.RELEASE_OF_LEVEL[higher]}))
 
     def apply(self, command: command_pb2.Command) -> Result:
@@ -127,15 +107,6 @@ class Registry:
         self.machine.commit()
         return due_ids
 
-    def add_workflows(self, count: int, due_ms: int) -> list[int]:
-        """Adds workflows whose first steps are due at `due_ms`, and commits. Returns the job ids of all steps."""
-        command, first = workflow_command(due_ms, self.now_ms), self.jobs + 1
-        for _ in range(count):
-            self.apply(command)
-        self.machine.commit()
-        self.jobs = self.machine.counters.jobs
-        return list(range(first, self.jobs + 1))
-
     def close(self) -> None:
         self.machine.commit()
         self.machine.close()
@@ -160,26 +131,6 @@ def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]
             given[number] += here
             due_here.append(here)
         yield size, due_here
-
-
-def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
-    """Changes the due time of `job_ids`, which must be the earliest jobs of a closed store.
-
-    It edits the rows directly, because commands would take ten times as long.
-    """
-    with closing(Store(directory)) as store:
-        context = ApplyContext(store, NODE)
-        taken = context.due.take(range(keys.SHARDS), keys.MAX_MS, len(job_ids))
-        packed_jobs = sorted(arrays.as_keys(taken.jobs))
-        assert b"".join(packed_jobs) == id_columns.pack_ids(job_ids), "these are not the earliest jobs"
-        context.due.put_jobs(job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
-        for at in range(0, len(packed_jobs), BATCH):
-            some = packed_jobs[at : at + BATCH]
-            job_rows = job_table.get_all(context.writer, some)
-            job_table.put_heads(
-                context.writer, some, [rows.changed_job(job_row, scheduled_for_ms=due_ms) for job_row in job_rows]
-            )
-            store.commit()
 
 
 def copy_store_to_nodes(store: Path, data_dirs: Mapping[int, Path]) -> None:

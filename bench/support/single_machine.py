@@ -47,10 +47,6 @@ class Bench:
         assert not isinstance(result, Rejected), result
         return result
 
-    def repeat(self, command: command_pb2.Command, times: int) -> None:
-        """Applies one entry that contains `times` copies of the command."""
-        self._apply([command.SerializeToString()] * times)
-
     def apply_empty_entry(self) -> None:
         """Applies an entry without commands, which lets the state machine continue its queued dependency work."""
         self._apply([])

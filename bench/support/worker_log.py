@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 POLL_INTERVAL_S = 0.01
-# The environment variable that sets the sleep time of the "wait" handler.
+# The environment variable that sets how long the handlers of bench.midnight sleep.
 WAIT_VARIABLE = "RAFTSCHED_BENCH_WAIT_MS"
 
 _executions = array("Q")

@@ -9,8 +9,8 @@ from pathlib import Path
 import lmdb
 
 from bench.support import worker_log
-from bench.support.drain_curve import draw
 from bench.support.measure import bytes_on_disk, commits_of, environments, percentile, percentiles_ms, read_process
+from bench.support.memory import parse_kb
 from tests.cluster.run_log import DIRECTORY_VARIABLE
 
 
@@ -58,6 +58,6 @@ def test_confirmations_of_several_workers_are_added_up_in_order_of_time(tmp_path
     assert worker_log.read_confirmations(tmp_path) == [(1.0, 10), (2.0, 15), (3.0, 35), (4.0, 36)]
 
 
-def test_a_throughput_curve_is_drawn_as_a_png(tmp_path: Path) -> None:
-    draw(tmp_path / "curve.png", "title", {"started": [(0.1, 1), (0.5, 2)], "nothing": []})
-    assert (tmp_path / "curve.png").read_bytes().startswith(b"\x89PNG")
+def test_sizes_in_kb_are_read_from_proc() -> None:
+    text = "55d0-7ffc ---p 00000000 [rollup]\nRss:   1024 kB\nAnonymous:  8 kB\nThreads: 4\n"
+    assert parse_kb(text) == {"Rss": 1_048_576, "Anonymous": 8_192}

@@ -1,4 +1,4 @@
-"""A paced read pauses only while other threads work. bench/search.py measures the effect."""
+"""A paced read pauses only while other threads work."""
 
 from dataclasses import dataclass
 
