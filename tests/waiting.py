@@ -19,6 +19,11 @@ _UNNAMED = "the condition holds"
 _DEFAULT_S = 60.0
 # The deadline for waits that need no polling: an event, a future, a process or a call.
 DEADLINE_S = _DEFAULT_S * TIMEOUT_SCALE
+# The only short timeout in real time. Use it where nothing has to succeed within it: the operation can never finish, as
+# with a call to a node that hangs, or it is repeated until it does. The test must pass with any smaller value too.
+# Otherwise wait for an event, or use a fake clock. Tests wait until it expires, so TIMEOUT_SCALE does not apply.
+EXPIRING_MS = 50
+EXPIRING_S = EXPIRING_MS / 1000
 
 
 class DeadlinePassed(AssertionError):
@@ -69,6 +74,16 @@ def sleep_while(_fault: str, seconds: float) -> None:
     The duration is part of the test case, so TIMEOUT_SCALE does not apply.
     """
     time.sleep(seconds)
+
+
+def advance_loop_clock(seconds: float) -> None:
+    """Moves the running event loop's clock ahead, so that a long timeout expires at a moment that the test chooses.
+
+    The test's own deadlines on this loop come closer too, so `seconds` must be well below DEADLINE_S.
+    """
+    loop = asyncio.get_running_loop()
+    now_s = loop.time
+    vars(loop)["time"] = lambda: now_s() + seconds
 
 
 def _deadline_error(what: str, deadline_s: float, result: object) -> DeadlinePassed:

@@ -43,6 +43,12 @@ def run_a_job(client: SyncClient) -> None:
     until(lambda: client.get(job.id).state == "SUCCEEDED", "the job has run")
 
 
+def fail_after_one_round(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes a call fail as soon as every node has refused it, so that a slow handshake is not taken for a refusal."""
+    monkeypatch.setattr("raftsched.client.transport.failover._FIRST_BACKOFF_S", 1e9)
+    monkeypatch.setattr("raftsched.client.transport.failover._FIRST_ATTEMPT_S", DEADLINE_S)
+
+
 def test_the_ca_is_rotated_node_by_node_while_jobs_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     certs = Certs(tmp_path / "certs")
     issued = {number: certs.node(f"node-{number}") for number in (1, 2, 3)}
@@ -89,11 +95,14 @@ def test_the_ca_is_rotated_node_by_node_while_jobs_run(tmp_path: Path, monkeypat
             run_a_job(client)
         worker.require_alive()
         retired = TlsFiles(certs.authority, first.certificate, first.key)
-        with SyncClient(credentials=retired, timeout_s=0.5) as client, pytest.raises(Unavailable):
+        fail_after_one_round(monkeypatch)
+        with SyncClient(credentials=retired, timeout_s=DEADLINE_S) as client, pytest.raises(Unavailable):
             client.status()
 
 
-def test_nodes_with_a_secret_serve_clients_that_have_only_the_ca_certificate(tmp_path: Path) -> None:
+def test_nodes_with_a_secret_serve_clients_that_have_only_the_ca_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     certs, secret = Certs(tmp_path / "certs"), "s3cret-" * 5
     (tmp_path / "cluster.secret").write_text(secret)
     with_secret = {"RAFTSCHED_CLUSTER_SECRET_FILE": str(tmp_path / "cluster.secret"), "RAFTSCHED_LOG_LEVEL": "debug"}
@@ -107,7 +116,8 @@ def test_nodes_with_a_secret_serve_clients_that_have_only_the_ca_certificate(tmp
             with SyncClient([cluster.addresses[number]], credentials=credentials, timeout_s=DEADLINE_S) as client:
                 client.create("echo")
                 until(lambda client=client: client.status().health == NodeHealth.SERVING)
-        with SyncClient([cluster.addresses[1]], timeout_s=0.3) as client, pytest.raises(Unavailable):
+        fail_after_one_round(monkeypatch)
+        with SyncClient([cluster.addresses[1]], timeout_s=DEADLINE_S) as client, pytest.raises(Unavailable):
             client.status()
     files = [file for file in cluster.directory.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
     assert len(files) > 4

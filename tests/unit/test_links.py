@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.links import Links, Routes
 from tests.cluster.processes import free_ports
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, EXPIRING_S, until
 
 
 def test_a_cut_link_delivers_nothing_until_it_is_healed() -> None:
@@ -22,12 +22,12 @@ def test_a_cut_link_delivers_nothing_until_it_is_healed() -> None:
             assert connection.recv(10) == b"a"
             links.cut(2, 1)
             until(lambda: not links.is_forwarding(1, 2), "it is cut")
-            connection.settimeout(0.2)
+            connection.settimeout(EXPIRING_S)
             connection.sendall(b"b")
             with pytest.raises(TimeoutError):
                 connection.recv(10)
             links.heal_all()
-            connection.settimeout(5)
+            connection.settimeout(DEADLINE_S)
             assert connection.recv(10) == b"b"
         echo.join()
         links.close()
@@ -41,7 +41,7 @@ def test_one_direction_is_stalled_and_its_broken_connections_lose_their_messages
             socket.create_connection((host, int(port)), timeout=DEADLINE_S) as connection,
             server.accept()[0] as accepted,
         ):
-            accepted.settimeout(5)
+            accepted.settimeout(DEADLINE_S)
             connection.sendall(b"a")
             assert accepted.recv(10) == b"a"
             links.stall(1, 2)
@@ -66,11 +66,11 @@ def test_a_route_delivers_requests_drops_responses_and_accepts_new_connections()
                 connection.sendall(b"asked")
                 assert accepted.recv(10) == b"asked"
                 accepted.sendall(b"response")
-                connection.settimeout(0.2)
+                connection.settimeout(EXPIRING_S)
                 with pytest.raises(TimeoutError):
                     connection.recv(10)
                 routes.drop_responses()
-                connection.settimeout(5)
+                connection.settimeout(DEADLINE_S)
                 assert connection.recv(10) == b""
         echo = threading.Thread(target=_echo, args=(server,))
         echo.start()

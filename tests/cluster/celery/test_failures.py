@@ -17,7 +17,7 @@ from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.commands import command
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
-from tests.waiting import DEADLINE_S, sleep_while, until
+from tests.waiting import DEADLINE_S, EXPIRING_S, sleep_while, until
 
 SESSION_TTL_S = SESSION_TTL_MS / 1000
 WORKER_LOST = "billiard.exceptions.WorkerLostError"
@@ -126,7 +126,7 @@ def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_nod
 
     single_node.nodes[1].kill()
     shop.release("first")
-    sender.send_timeout = 0.3
+    sender.send_timeout = EXPIRING_S
     with pytest.raises(OperationalError):
         shop.send("note", "refused", retry=False)
     sender.send_timeout = DEADLINE_S

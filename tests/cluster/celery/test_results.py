@@ -8,7 +8,7 @@ from celery import chord, exceptions, states
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, EXPIRING_S, until
 
 
 def check_progress(shop: Shop) -> None:
@@ -69,7 +69,7 @@ def test_a_result_and_its_wait_outlast_an_outage(new_shop: NewShop, single_node:
     single_node.nodes[1].kill()
     shop.release("task")
     with pytest.raises(exceptions.TimeoutError):
-        result.get(timeout=0.1)
+        result.get(timeout=EXPIRING_S)
     until(lambda: "the task waits for the cluster" in worker.tail())
     assert result.get(DEADLINE_S, on_interval=single_node.nodes[1].start) == "task"
 

@@ -18,6 +18,7 @@ from raftsched.client import Client, NameTaken
 from raftsched.model.errors import NoQuorum
 from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
 from tests.unit.api.support import START_MS, Api, Refused, another_node, refused
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 FAR = job_pb2.ReadOptions(min_index=2**64 - 1)
 LINEARIZABLE = job_pb2.ReadOptions(linearizable=True)
@@ -82,12 +83,13 @@ async def test_a_wiped_node_does_not_serve_its_empty_state(api: Api, monkeypatch
     async def of_the_leader() -> int:
         return 2
 
-    monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", 0.1)
+    monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", EXPIRING_S)
     monkeypatch.setattr(api.core, "read_barrier", of_the_leader)
     async with another_node(api.core) as emptied:
         async with refused() as error:
             await listed(emptied)
         assert (error.code, error.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
+        monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", DEADLINE_S)
         for _ in range(2):
             await api.core.apply_nothing()
         assert (await listed(emptied)).index == 2
@@ -121,10 +123,13 @@ async def test_a_catch_up_continues_after_its_caller_times_out(api: Api, monkeyp
         return 0
 
     monkeypatch.setattr(api.core, "read_barrier", slow)
+    monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", DEADLINE_S)
     async with another_node(api.core) as started:
-        async with refused() as error:
-            await started.jobs.ListJobs(job_pb2.ListJobsRequest(), timeout=0.2)
-        assert error.code is grpc.StatusCode.DEADLINE_EXCEEDED
+        with monkeypatch.context() as patch:
+            patch.setattr(core_gate, "MAX_WAIT_S", EXPIRING_S)
+            async with refused() as error:
+                await listed(started)
+        assert (error.code, error.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
         may_respond.set()
         await listed(started)
     assert asked == 1
@@ -157,8 +162,10 @@ async def test_a_read_waits_for_its_index(api: Api) -> None:
 async def test_a_read_that_times_out_reports_it_within_its_deadline(
     api: Api, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The first read waits for the node's catch-up, which must not time out.
+    await listed(api)
     # Even on a busy machine, our error must arrive before gRPC's DEADLINE_EXCEEDED.
-    monkeypatch.setattr(core_gate, "MAX_WAIT_S", 0.2)
+    monkeypatch.setattr(core_gate, "MAX_WAIT_S", EXPIRING_S)
     calls = {
         "jobs": (api.jobs.ListJobs, job_pb2.ListJobsRequest(read=FAR)),
         "job": (api.jobs.GetJob, job_pb2.GetJobRequest(id=1, read=FAR)),

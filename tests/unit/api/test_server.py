@@ -17,7 +17,7 @@ from raftsched.api.server import ApiServer, Service
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2, worker_pb2, worker_pb2_grpc
 from tests.unit.api.support import Api, LocalCore, running_api
 from tests.unit.raft.callers import make_certificate
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
@@ -77,8 +77,10 @@ async def test_a_health_watcher_is_notified_of_the_drain(tmp_path: Path) -> None
     async with running_api(tmp_path) as api:
         watch = health_pb2_grpc.HealthStub(api.channel).Watch(health_pb2.HealthCheckRequest(service=PUBLIC[0]))
         assert (await watch.read()).status == SERVING
-        drain = asyncio.create_task(api.server.drain(0.2))
+        drain = asyncio.create_task(api.server.drain(DEADLINE_S))
         assert (await watch.read()).status == NOT_SERVING
+        # The watch never ends by itself, so only the end of a grace period cancels it.
+        await api.server.drain(EXPIRING_S)
         await drain
         await api.server.set_serving(True)
         with pytest.raises(grpc.aio.AioRpcError) as caught:

@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.client import Context, JobFailed, JobNotFound, RetryPolicy, SyncClient, WaitTimeout, Worker
 from tests.unit.cli.conftest import CommandLine
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_MS, EXPIRING_S
 
 
 @pytest.mark.parametrize(
@@ -45,8 +45,8 @@ async def test_waiting_ends_with_the_result_or_with_the_reason_why_there_is_none
                 client.wait_result(client.create("echo", queue="waited", retry=RetryPolicy(1)), timeout=DEADLINE_S)
             client.discard([int(failed.value.metadata["execution_id"])])
             later = client.create("echo", queue="waited", delay=timedelta(hours=1))
-            with pytest.raises(WaitTimeout, match=r"No result after 0\.05 s"):
-                client.wait_result(later, timeout=timedelta(milliseconds=50))
+            with pytest.raises(WaitTimeout, match=f"No result after {EXPIRING_S} s"):
+                client.wait_result(later, timeout=timedelta(milliseconds=EXPIRING_MS))
             client.cancel(later.id)
             with pytest.raises(JobFailed, match="CANCELLED and has not run"):
                 client.wait_result(later)
@@ -61,11 +61,12 @@ async def test_waiting_ends_with_the_result_or_with_the_reason_why_there_is_none
         await serving
 
 
-def test_a_wait_that_times_out_says_why_the_job_waits(cli: CommandLine) -> None:
+def test_a_wait_that_times_out_says_why_the_job_waits(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", DEADLINE_S)
     with SyncClient([cli.nodes]) as client:
         run = client.trigger(client.create("x", queue="misspelt", delay=3_600).id)
         with pytest.raises(WaitTimeout, match=r"no worker.*misspelt"):
-            client.wait_result(run, timeout=1)
+            client.wait_result(run, timeout=EXPIRING_S)
 
 
 def test_an_update_finds_a_job_by_name_and_reads_times_in_its_zone(cli: CommandLine) -> None:

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from raftsched.cli.main import main
 from raftsched.client.transport import failover
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.waiting import until
+from tests.waiting import EXPIRING_MS, until
 
 pytestmark = pytest.mark.cluster
 
@@ -337,7 +337,9 @@ def test_wrong_usage_exits_with_2_before_any_node_is_contacted(arguments: tuple[
 
 
 def test_a_create_without_a_response_says_how_to_repeat_it() -> None:
-    code, error = CommandLine("127.0.0.1:1").failure("--timeout", "300ms", "job", "create", "x", "--run-at", "in 1m")
+    code, error = CommandLine("127.0.0.1:1").failure(
+        "--timeout", f"{EXPIRING_MS}ms", "job", "create", "x", "--run-at", "in 1m"
+    )
     assert code == 5
     assert re.search(r"repeat it with --request-id \S+: it will not be done twice", error["advice"])
 

@@ -11,16 +11,16 @@ CHUNK_BYTES = 8 * 1024
 class FaultyProxy:
     """Forwards connections to `target` while its `async with` lasts."""
 
-    def __init__(
-        self, target: str, *, cut_after_bytes: float = math.inf, connect_s: float = 0.0, listen: str = "127.0.0.1:0"
-    ) -> None:
-        """Each connection takes `connect_s` to establish, and is reset after `cut_after_bytes` towards the target."""
+    def __init__(self, target: str, *, cut_after_bytes: float = math.inf, listen: str = "127.0.0.1:0") -> None:
+        """Each connection is reset after `cut_after_bytes` towards the target."""
         self.address = listen
         self.connections = 0
         self.open_connections = 0
+        # While this is cleared, new connections wait before they reach the target.
+        self.may_connect = asyncio.Event()
+        self.may_connect.set()
         self._port = int(target.rpartition(":")[2])
         self._cut_after_bytes = cut_after_bytes
-        self._connect_s = connect_s
         self._forgotten = 0
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -55,7 +55,7 @@ class FaultyProxy:
         self._tasks[-1].add_done_callback(ended)
 
     async def _serve_connection(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await asyncio.sleep(self._connect_s)
+        await self.may_connect.wait()
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._port)
         responses = asyncio.create_task(self._forward(number, far_reader, writer, math.inf))
         self._tasks.append(responses)

@@ -24,6 +24,7 @@ END_OF_STREAM = vars(grpc.aio)["EOF"]
 # A lease is taken back after this many consecutive heartbeats omit it. One is not enough, because a heartbeat may have
 # been sent before the lease arrived.
 UNLISTED_HEARTBEATS = 4
+_POLL_S = 0.02
 
 
 @dataclass
@@ -361,7 +362,7 @@ class ScriptedCluster:
             while not condition():
                 self._change.clear()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(0.02):
+                    async with asyncio.timeout(_POLL_S):
                         await self._change.wait()
 
     def _hello(self, connection: Connection, hello: worker_pb2.Hello) -> None:

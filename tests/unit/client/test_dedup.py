@@ -34,7 +34,7 @@ from raftsched.client.threadless import ThreadlessClient
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.real_runs import finished, running
 from tests.unit.client.scripted_cluster import serving
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
@@ -349,7 +349,7 @@ async def test_handlers_of_every_kind_read_a_key_that_the_threadless_client_has_
 async def test_the_threadless_client_writes_and_awaits_the_largest_value(node: str) -> None:
     value = bytes(range(256)) * (4 << 12)
     with SyncClient([node], "values") as settings, ThreadlessClient.like(settings) as threadless:
-        assert await asyncio.to_thread(threadless.read_keys, ["k"], wait=0.05) == {}
+        assert await asyncio.to_thread(threadless.read_keys, ["k"], wait=EXPIRING_S) == {}
         waiting = asyncio.create_task(asyncio.to_thread(threadless.read_keys, ["k"], wait=600))
         (status,) = await asyncio.to_thread(threadless.write_keys, [KeyWrite.put("k", value, join="s")])
         assert (await waiting)["k"].value == value

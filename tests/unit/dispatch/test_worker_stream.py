@@ -20,6 +20,7 @@ from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
+from tests.waiting import EXPIRING_S
 
 SETTINGS = {at: worker_pb2.JobKind(handler=f"handler{at}").SerializeToString() for at in (1, 3)}
 
@@ -325,7 +326,7 @@ async def test_a_worker_is_asked_whether_it_has_begun(setup: Setup, begun: bool)
 
 
 async def test_asking_a_silent_or_absent_worker_returns_none(setup: Setup) -> None:
-    assert await setup.hub.ask_to_drop(7, 5, 9, timeout_s=0.01) is None
+    assert await setup.hub.ask_to_drop(7, 5, 9, timeout_s=EXPIRING_S) is None
     assert await setup.hub.ask_to_drop(8, 5, 9, timeout_s=5) is None
 
 

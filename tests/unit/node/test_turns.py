@@ -8,8 +8,7 @@ import pytest
 
 from raftsched.node import turns
 from raftsched.node.turns import Turns
-
-DEADLINE_S = 60.0
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 
 def compute() -> None:
@@ -31,7 +30,7 @@ async def test_the_loop_waits_during_the_two_iterations_after_a_long_one(monkeyp
     def core() -> None:
         (own := Turns(loop)).run_core(compute)
         monkeypatch.setattr(turns, "LONG_FROM_S", DEADLINE_S)
-        for within_s in (0.05, 0.05, DEADLINE_S):
+        for within_s in (EXPIRING_S, EXPIRING_S, DEADLINE_S):
             own.run_core(lambda within_s=within_s: responses.append(loop_responds(loop, within_s)))
             assert loop_responds(loop, DEADLINE_S)
 

@@ -14,7 +14,7 @@ from raftsched.client import InvalidField, JobSpec, PermissionDenied, Role, Sync
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.shop.roles import ClusterWithRoles
 from tests.unit.outbox.contract import RelayContract, later
-from tests.waiting import until
+from tests.waiting import EXPIRING_S, until
 
 
 class Base(DeclarativeBase):
@@ -139,7 +139,7 @@ class TestSessions(WithSqlite):
         self.write(JobSpec("mail"))
         with socket.socket() as silent:
             silent.bind(("127.0.0.1", 0))
-            with SyncClient([f"127.0.0.1:{silent.getsockname()[1]}"], timeout_s=0.1) as client:
+            with SyncClient([f"127.0.0.1:{silent.getsockname()[1]}"], timeout_s=EXPIRING_S) as client:
                 relay = outbox.relay(self.engine, client)
                 with pytest.raises(Unavailable):
                     relay.hand_over()

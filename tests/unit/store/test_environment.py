@@ -12,7 +12,7 @@ from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.store import keys
 from raftsched.store.environment import LEAST_MAP_BYTES, MAX_READERS, MOST_MAP_BYTES, Store, unusable
 from raftsched.store.meta import meta_keys, meta_rows
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 MAP_SIZE = 1 << 28
 
@@ -144,7 +144,7 @@ def test_installing_waits_for_readers_and_new_readers_wait_for_it(store: Store, 
     while (tmp_path / "copy").exists():
         installing.join(0.001)
     late = in_thread(lambda: seen.append(jobs(store)))
-    installing.join(0.05)
+    installing.join(EXPIRING_S)
     assert installing.is_alive()
     may_end.set()
     for thread in (slow, installing, late):

@@ -11,6 +11,7 @@ from raftsched.client import Client, InvalidField, JobNotFound, JobSpec, SyncCli
 from raftsched.testing import LocalCluster
 from raftsched.testing import cluster as cluster_module
 from tests.unit.api.support import running_api
+from tests.waiting import EXPIRING_S
 
 
 async def test_any_client_gets_the_real_nodes_responses_and_errors(cluster: LocalCluster) -> None:
@@ -57,7 +58,7 @@ def test_a_closed_cluster_leaves_no_thread_or_file() -> None:
 
 
 def test_a_wait_for_a_job_that_nobody_runs_ends_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_module, "LONGEST_WAIT_S", 0.02)
+    monkeypatch.setattr(cluster_module, "LONGEST_WAIT_S", EXPIRING_S)
     with LocalCluster() as cluster, pytest.raises(WaitTimeout, match="run_until_idle"):
         cluster.client.wait_result(cluster.client.create("mail"))
 

@@ -22,6 +22,7 @@ from raftsched.client import (
 )
 from raftsched.testing import HandlerFailed, LocalCluster, work_loop
 from tests.unit.testing.conftest import MONDAY
+from tests.waiting import EXPIRING_MS, EXPIRING_S
 
 
 @dataclass
@@ -163,13 +164,13 @@ def test_a_result_that_cannot_be_kept_fails_as_on_a_real_worker(app: Worker, clu
 
 
 def test_a_handler_that_overruns_its_timeout_is_cancelled(app: Worker, cluster: LocalCluster) -> None:
-    @app.task(run_timeout=0.05)
+    @app.task(run_timeout=EXPIRING_S)
     async def hang() -> None:
         await asyncio.Event().wait()
 
     cluster.add_worker(app)
     hang.send()
-    with pytest.raises(HandlerFailed, match="run timeout of 50 ms"):
+    with pytest.raises(HandlerFailed, match=f"run timeout of {EXPIRING_MS} ms"):
         cluster.run_until_idle()
 
 

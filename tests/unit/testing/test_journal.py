@@ -21,6 +21,7 @@ from raftsched.client import (
 )
 from raftsched.client.flows import run
 from raftsched.testing import LocalCluster
+from tests.waiting import EXPIRING_S
 
 ENDLESS = JobSpec("endless", queue="nobody")
 
@@ -265,7 +266,7 @@ def test_a_timeout_around_a_step_is_remembered(flow: Flow, when: str) -> None:
 
 
 def test_a_timeout_of_wait_for_is_remembered(flow: Flow) -> None:
-    limits_s = [0.01, None]
+    limits_s = [EXPIRING_S, None]
 
     async def parent(ctx: Context) -> None:
         try:

@@ -25,7 +25,7 @@ from tests.unit.api.alerts.support import deliver, make_dead_letters
 from tests.unit.api.support import LocalCore
 from tests.unit.raft.callers import make_certificate
 from tests.unit.state.support.machines import wrapped
-from tests.waiting import eventually
+from tests.waiting import EXPIRING_S, eventually
 from tests.webhook_receiver import Receiver, receiving
 
 MESSAGE = alert_pb2.AlertDelivery(channel="ops", message_id="msg_1", type="test")
@@ -212,7 +212,7 @@ async def test_the_reply_to_smtp_data_has_a_separate_timeout(
     server: MailServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert (mail.REPLY_S, mail.DATA_REPLY_S) >= (300, 600), "RFC 5321, 4.5.3.2"
-    monkeypatch.setattr(mail, "DATA_REPLY_S", 0.2)
+    monkeypatch.setattr(mail, "DATA_REPLY_S", EXPIRING_S)
     outcome = await server.sender().send(alert_pb2.AlertChannel(email="slow@example.test"), MESSAGE)
     assert (outcome.verdict, "timed out" in outcome.error) == (Verdict.FAILED, True)
 

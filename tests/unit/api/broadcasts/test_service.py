@@ -33,7 +33,7 @@ from tests.unit.api.access.support import two_teams
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api, another_node, running_api
 from tests.unit.client.programs import program
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 PING = Broadcast("control", b"ping")
 
@@ -68,7 +68,9 @@ async def test_a_message_wakes_only_the_polls_of_its_topic_and_namespace(api: Ap
         for poll in idle:
             poll.cancel()
         await eventually(lambda: not api.server.broadcasts._waiting)
-    assert (await sdk.receive_broadcasts(["control"], polls[0].result().cursor, wait=0.0205)).messages == ()
+    assert (
+        await sdk.receive_broadcasts(["control"], polls[0].result().cursor, wait=EXPIRING_S + 0.0005)
+    ).messages == ()
 
 
 @pytest.fixture(params=["sync", "threadless"])
@@ -86,7 +88,7 @@ async def test_many_and_large_messages_are_split_and_keep_their_order(blocking_c
         blocking_client.publish_broadcasts([])
         blocking_client.publish_broadcasts(sent)
         pages = []
-        while (last := blocking_client.receive_broadcasts(["b", "a"], last.cursor, wait=0.01)).messages:
+        while (last := blocking_client.receive_broadcasts(["b", "a"], last.cursor, wait=EXPIRING_S)).messages:
             pages.append(last.messages)
         return pages
 
@@ -121,8 +123,10 @@ async def test_bad_input_is_refused_by_its_field(sdk: Client) -> None:
         assert raised.value.field == field
 
 
-async def test_a_node_below_the_level_refuses_calls_and_sends_nothing_to_its_peers(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_4) as api, Client([api.address], timeout_s=0.5) as client:
+async def test_a_node_below_the_level_refuses_calls_and_sends_nothing_to_its_peers(tmp_path: Path, monkeypatch) -> None:
+    # The node waits this long for the level to rise.
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", EXPIRING_S)
+    async with running_api(tmp_path, level=levels.LEVEL_4) as api, Client([api.address]) as client:
         api.core.peer_ids = frozenset({2})
         with pytest.raises(NodeTooOld):
             await client.publish_broadcasts([PING])
@@ -153,8 +157,6 @@ async def test_a_client_stays_with_one_node_until_that_has_a_fault(tmp_path: Pat
             await client.publish_broadcasts([Broadcast("other", b"")])
         spare, used = sorted(apis, key=lambda api: api.server.broadcasts._buffer.own.received)
         assert used.server.broadcasts._buffer.own.received == 2
-        monkeypatch.setattr(broadcast_calls, "_LONGEST_POLL_S", 0.05)
-        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.2)
         if fault == "hangs":
             monkeypatch.setattr(used.server.broadcasts, "_admit", lambda _context: asyncio.Event().wait())
         elif fault == "stops":
@@ -163,6 +165,8 @@ async def test_a_client_stays_with_one_node_until_that_has_a_fault(tmp_path: Pat
             used.core.health = cluster_pb2.NODE_HEALTH_NO_QUORUM
         async with Client([spare.address]) as publisher:
             await publisher.publish_broadcasts([PING])
+        monkeypatch.setattr(broadcast_calls, "_LONGEST_POLL_S", EXPIRING_S)
+        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", EXPIRING_S)
         assert (await client.receive_broadcasts(["control"], cursor, wait=DEADLINE_S)).messages == (PING,)
 
 
@@ -173,7 +177,7 @@ async def test_a_reader_stays_with_a_node_that_has_recovered(api: Api) -> None:
             node.cooldown_until_s = 1e-9
         used = set()
         for _ in range(3):
-            await client.receive_broadcasts(["control"], cursor, wait=0.05)
+            await client.receive_broadcasts(["control"], cursor, wait=EXPIRING_S)
             used.add(client._pool._sticky)
         assert len(used) == 1
 

@@ -8,10 +8,12 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
+from raftsched.api import core_gate
 from raftsched.api.server import Service
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.unit.api.methods import REQUESTS
 from tests.unit.api.support import Api, refused, running_api
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 NOT_OUR_FAULT = {
     grpc.StatusCode.OK,
@@ -33,13 +35,19 @@ async def test_undecodable_bytes_are_refused(api: Api, method: str, caplog: pyte
     assert "Traceback" not in caplog.text
 
 
-async def test_no_request_causes_an_internal_error(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_no_request_causes_an_internal_error(
+    api: Api, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     rng = random.Random(11)
     for method, kind in REQUESTS.items():
         call = api.channel.unary_unary(method)
         for _ in range(40):
             request = strange(kind, rng)
-            code = await call(request.SerializeToString(), timeout=0.2).code()
+            fields = {field.name for field, _ in request.ListFields()}
+            # The node itself ends the wait for a min_index, but only the call's deadline ends a long poll.
+            monkeypatch.setattr(core_gate, "MAX_WAIT_S", EXPIRING_S if "read" in fields else DEADLINE_S)
+            may_wait = fields & {"timeout", "wait"}
+            code = await call(request.SerializeToString(), timeout=0.2 if may_wait else DEADLINE_S).code()
             assert code in NOT_OUR_FAULT, (method, request)
     assert "Traceback" not in caplog.text
 

@@ -25,7 +25,7 @@ from raftsched.state.memory import feed
 from raftsched.v1 import cluster_pb2
 from tests.unit.api.support import Api, another_node
 from tests.unit.state.support.machines import create_command, wrapped
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 
 @pytest.fixture
@@ -133,7 +133,7 @@ async def test_a_node_that_gets_no_entries_ends_its_streams(
     monkeypatch.setattr(event_service, "LEADERLESS_S", 0.0)
     batches = client.watch()
     await anext(batches)
-    client._default_timeout_s = 0.1
+    client._default_timeout_s = EXPIRING_S
     api.core.health = health
     with pytest.raises(RaftschedError) as ended:
         await next_jobs(batches)

@@ -11,7 +11,7 @@ from raftsched.client import Client, InvalidField, KeyValue, KeyWrite, NodeTooOl
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.support import Api, running_api
-from tests.waiting import eventually
+from tests.waiting import EXPIRING_S, eventually
 
 MIB = 1 << 20
 
@@ -90,7 +90,7 @@ async def test_an_application_has_the_keys_and_sets_of_its_own_namespace(tmp_pat
         shop = await teams.using(token := await teams.token(Role.APPLICATION, "shop"), "shop")
         bank = await teams.using(await teams.token(Role.APPLICATION, "bank"), "bank")
         await shop.write_keys([KeyWrite.put("k", b"v", join="s")])
-        assert [[*await one.read_keys(["k"], wait=0.01)] for one in (shop, bank)] == [["k"], []]
+        assert [[*await one.read_keys(["k"], wait=EXPIRING_S)] for one in (shop, bank)] == [["k"], []]
         assert [[member async for member in one.set_members("s")] for one in (shop, bank)] == [[("k", b"v")], []]
         with pytest.raises(PermissionDenied):
             await (await teams.using(token, "bank")).write_keys([KeyWrite.delete("k")])

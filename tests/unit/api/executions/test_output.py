@@ -19,6 +19,7 @@ from raftsched.model.errors import ProtocolViolation
 from raftsched.v1.execution_pb2 import GetOutputRequest
 from raftsched.v1.worker_pb2 import OutputChunk, OutputRequest, ServerMessage
 from tests.unit.api.support import Api, running_api
+from tests.waiting import EXPIRING_S
 
 
 class Run:
@@ -121,7 +122,7 @@ async def test_a_follower_gets_what_a_stopped_handler_writes_while_it_cleans_up(
 async def test_a_worker_that_is_old_silent_or_dead_leaves_its_checkpoint(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(relay, "TIMEOUT_S", 0.01)
+    monkeypatch.setattr(relay, "TIMEOUT_S", EXPIRING_S)
     run.note("CHECKPOINT", "tail", omitted_bytes=5)
     run.text, run.is_silent = "beginning", True
     (part,) = await run.parts()
@@ -136,7 +137,7 @@ async def test_a_worker_that_is_old_silent_or_dead_leaves_its_checkpoint(
 
 async def test_a_follower_loses_nothing_while_its_worker_reconnects(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reading, "PATIENCE_S", 3_600)
-    monkeypatch.setattr(relay, "TIMEOUT_S", 0.01)
+    monkeypatch.setattr(relay, "TIMEOUT_S", EXPIRING_S)
     run.note("CHECKPOINT", "ning", omitted_bytes=5)
     run.text, run.is_silent = "beginning", True
     async with aclosing(cast("Any", run.client.output(1, follow=True))) as parts:

@@ -20,7 +20,7 @@ from tests.unit.api.access.support import bearer, two_teams
 from tests.unit.api.apply.support import run_all
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api, LocalCore, running_api
-from tests.waiting import eventually
+from tests.waiting import EXPIRING_MS, eventually
 
 LONG = timedelta(seconds=25)
 SUCCESS = AwaitedResult(job_id=1, execution_id=1, ended=True, succeeded=True)
@@ -110,7 +110,7 @@ async def test_a_success_that_arrives_in_a_snapshot_ends_the_wait(
 async def test_a_timeout_reports_the_execution_of_each_job_that_has_fired(api: Api, sdk: Client) -> None:
     await sdk.create_many([JobSpec("h", delay=60), JobSpec("h", delay=0)])
     api.core.fire()
-    request = WaitForResultsRequest(job_ids=[1, 2], execution_ids=[1], timeout=timedelta(milliseconds=20))
+    request = WaitForResultsRequest(job_ids=[1, 2], execution_ids=[1], timeout=timedelta(milliseconds=EXPIRING_MS))
     assert [*(await api.executions.WaitForResults(request)).outcomes] == [AwaitedResult(job_id=2, execution_id=1)]
 
 

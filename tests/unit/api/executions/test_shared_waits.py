@@ -16,7 +16,7 @@ from raftsched.client.transport import failover
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.apply.support import run_all
 from tests.unit.api.support import Api
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 
 def calls_at(node: Api) -> list[set[int]]:
@@ -55,7 +55,7 @@ async def test_many_waiters_share_few_calls_and_do_not_delay_a_newcomer(
 
 async def test_the_waiters_of_a_short_call_move_into_the_next_long_one(api: Api, sdk: Client, monkeypatch) -> None:
     monkeypatch.setattr(long_polls, "_SPARE_CALLS", 1)
-    monkeypatch.setattr(long_polls, "MIN_LONG_S", 0.2)
+    monkeypatch.setattr(long_polls, "MIN_LONG_S", EXPIRING_S)
     waiting = asyncio.gather(*map(sdk.wait_result, await sdk.create_many([JobSpec("h", delay=60)] * 3)))
     await eventually(lambda: calls_at(api) == [{1, 2, 3}])
     run_all(api, 60)
@@ -95,11 +95,12 @@ async def test_an_id_that_the_node_refuses_fails_only_its_own_waiter(tmp_path: P
         assert await other == b""
 
 
-async def test_a_timeout_describes_the_execution(api: Api, sdk: Client) -> None:
+async def test_a_timeout_describes_the_execution(api: Api, sdk: Client, monkeypatch) -> None:
+    monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", DEADLINE_S)
     await sdk.create("h")
     api.core.fire()
     with pytest.raises(WaitTimeout, match="execution 1 of job 1 is PENDING"):
-        await sdk.wait_result(1, 0.05)
+        await sdk.wait_result(1, EXPIRING_S)
 
 
 @pytest.mark.parametrize("hangs", [False, True])
@@ -111,9 +112,11 @@ async def test_a_waiter_polls_if_the_call_is_missing_or_hangs(api: Api, sdk: Cli
         await (asyncio.Event().wait() if hangs else context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!"))
 
     monkeypatch.setattr(ResultWaits, "serve", serve)
-    monkeypatch.setattr(long_polls, "MIN_LONG_S", 0.01)
-    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.3)
-    waiting = asyncio.create_task(sdk.wait_result(await sdk.create("h"), DEADLINE_S))
+    monkeypatch.setattr(long_polls, "MIN_LONG_S", EXPIRING_S)
+    job = await sdk.create("h")
+    if hangs:
+        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", EXPIRING_S)
+    waiting = asyncio.create_task(sdk.wait_result(job, DEADLINE_S))
     await eventually(lambda: calls)
     run_all(api, 1)
     assert await waiting == b""

@@ -16,7 +16,7 @@ from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.v1 import worker_pb2_grpc
 from raftsched.v1.worker_pb2 import WorkerMessage
 from tests.unit.dispatch.stream_support import SETTINGS, LoopOnlyCore, hello
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 
 @asynccontextmanager
@@ -41,7 +41,7 @@ async def read_to_end(call: Any) -> None:
 
 async def test_a_late_hello_gets_a_retryable_error(monkeypatch: pytest.MonkeyPatch) -> None:
     """A hello can be late because, while commits are slow, the worker is still opening its session at another node."""
-    monkeypatch.setattr(worker_service, "HELLO_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(worker_service, "HELLO_TIMEOUT_S", EXPIRING_S)
     async with worker_stub() as stub:
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await stub.Connect().read()

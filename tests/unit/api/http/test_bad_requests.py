@@ -10,7 +10,7 @@ import pytest
 
 from raftsched.api.http import bodies, connection
 from tests.unit.api.http.support import NIGHTLY, Http, read_response
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 POST = b"POST /api/jobs HTTP/1.1\r\nHost: localhost\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
@@ -86,11 +86,11 @@ async def test_bytes_that_are_not_http_are_refused(http: Http, data: bytes) -> N
 
 async def test_a_slow_request_times_out(http: Http) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(bodies, "STALL_TIMEOUT_S", 0.05)
+        patch.setattr(bodies, "STALL_TIMEOUT_S", EXPIRING_S)
         async with http.raw(UNFINISHED) as (reader, _):
             assert (await read_response(reader)).refusal == (408, "BODY_TOO_SLOW")
             assert await reader.read() == b""
-        patch.setattr(connection, "IDLE_S", 0.05)
+        patch.setattr(connection, "IDLE_S", EXPIRING_S)
         async with http.raw(b"") as (reader, _):
             assert await reader.read() == b""
 

@@ -18,7 +18,7 @@ from raftsched.model.errors import DiskFull
 from raftsched.store.files.backup_file import read_backup
 from raftsched.v1 import cluster_pb2, event_pb2
 from tests.unit.api.http.support import NIGHTLY, Http
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 
 async def next_event(response: aiohttp.ClientResponse) -> dict[str, Any]:
@@ -62,11 +62,11 @@ async def test_a_failed_backup_never_looks_like_a_download(http: Http, monkeypat
 
 
 async def test_a_reader_that_stops_reading_is_dropped(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "UNREAD_S", 0.2)
-    contents = iter([repeat(bytes(1 << 20)), [b"short"]])
-    monkeypatch.setattr(backup, "backup_chunks", lambda *_: next(contents))
-    async with http.raw(b"GET /api/backup HTTP/1.1\r\nHost: localhost\r\n\r\n") as (reader, _):
-        await reader.readline()
+    monkeypatch.setattr(connection, "UNREAD_S", EXPIRING_S)
+    contents = [repeat(bytes(1 << 20)), [b"short"]]
+    monkeypatch.setattr(backup, "backup_chunks", lambda *_: contents.pop(0))
+    async with http.raw(b"GET /api/backup HTTP/1.1\r\nHost: localhost\r\n\r\n"):
+        await eventually(lambda: len(contents) == 1, "the endless backup begins")
         # A node makes one backup at a time.
         await until_status(http, "/api/backup", 200)
 

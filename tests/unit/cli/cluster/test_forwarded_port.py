@@ -13,6 +13,7 @@ from raftsched.client.transport import failover
 from raftsched.v1 import cluster_pb2
 from tests.cluster.processes import free_ports
 from tests.unit.cli.fake_node import FakeNode
+from tests.waiting import EXPIRING_S
 
 
 class Forwarded(FakeNode):
@@ -42,7 +43,7 @@ class Forwarded(FakeNode):
 def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Forwarded]:
     # The members refuse connections at once, and are not tried again.
     monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
-    monkeypatch.setattr(verify_command, "_SILENCE_S", 0.2)
+    monkeypatch.setattr(verify_command, "_SILENCE_S", EXPIRING_S)
     forwarded = Forwarded()
     yield forwarded
     forwarded.stop()

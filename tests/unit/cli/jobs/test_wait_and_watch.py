@@ -12,7 +12,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.cli.printing import watching
 from raftsched.client import SyncClient
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.waiting import until
+from tests.waiting import EXPIRING_MS, until
 
 HERE = ("--namespace", "waits")
 both_ends = pytest.mark.parametrize("code", [0, 1])
@@ -131,7 +131,9 @@ def test_a_watch_survives_an_outage_but_not_an_unknown_job(
     monkeypatch.setenv("TTY_COMPATIBLE", is_terminal)
     monkeypatch.setenv("TERM", "xterm")
     between_rounds(monkeypatch, lambda: None)
-    outage = CommandLine(f"127.0.0.1:{free_ports(1)[0]}").run("queue", "list", "--watch", "--timeout", "100ms")
+    outage = CommandLine(f"127.0.0.1:{free_ports(1)[0]}").run(
+        "queue", "list", "--watch", "--timeout", f"{EXPIRING_MS}ms"
+    )
     assert outage.exit_code == 0
     assert outage.output.count("error:") >= 2
     assert ("Ctrl-C ends" in outage.stdout) is (is_terminal == "1")

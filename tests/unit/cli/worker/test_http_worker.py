@@ -18,7 +18,7 @@ from raftsched.client import Execution, ExecutionState, RetryPolicy, SyncClient
 from raftsched.model.http_responses import retry_after_ms
 from tests.cluster.processes import Process
 from tests.unit.cli.conftest import CommandLine
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, EXPIRING_S, until
 
 QUEUE = "posted"
 TWICE = RetryPolicy(max_attempts=2, initial_backoff=timedelta(milliseconds=10))
@@ -172,13 +172,13 @@ def test_a_cancel_closes_the_connection(client: SyncClient) -> None:
 def test_a_worker_with_named_handlers_gives_up_on_a_silent_server(
     cli: CommandLine, client: SyncClient, url: str
 ) -> None:
-    worker = HttpWorker([cli.nodes], url, handlers=["mail/send"], headers=[], timeout_s=0.2)
+    worker = HttpWorker([cli.nodes], url, handlers=["mail/send"], headers=[], timeout_s=EXPIRING_S)
     worker.queues = ["impatient"]
     other = client.create("other", queue="impatient", payload={})
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:
-        assert run(client, {"hold": True}, to="impatient").attempts[0].error == "no response within 0.2 s"
+        assert run(client, {"hold": True}, to="impatient").attempts[0].error == f"no response within {EXPIRING_S} s"
         assert [one.state for one in client.executions(other.id)] == [ExecutionState.PENDING]
         client.cancel(other.id)
     finally:

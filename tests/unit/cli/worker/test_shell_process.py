@@ -24,7 +24,7 @@ from raftsched.cli.worker.shell_process import (
 )
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 from raftsched.common.system import Account, own_account
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 WORK = "echo $$ > pid.new; mv pid.new pid; exec sleep 600"
 
@@ -155,7 +155,7 @@ async def test_a_command_that_is_cancelled_during_its_start_leaves_nothing(
 async def test_no_descendant_is_left_when_a_cancelled_command_returns(
     account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, trap: str
 ) -> None:
-    monkeypatch.setattr(shell_process, "STOP_GRACE_S", 0.05 if trap else 600.0)
+    monkeypatch.setattr(shell_process, "STOP_GRACE_S", EXPIRING_S if trap else 600.0)
     (tmp_path / "work").write_text(f"{trap}\n{WORK}")
     running = asyncio.create_task(run_command(command, account=account))
     pid = await pid_in(tmp_path)
@@ -182,7 +182,7 @@ async def test_the_supervisor_stops_a_command_at_the_end_of_its_lease(account: A
 
 async def test_the_supervisor_enforces_the_run_timeout(account: Account) -> None:
     with pytest.raises(CommandStopped, match="run timeout"):
-        await run_command("sleep 600", account=account, limits=Limits(timeout_at_s=time.monotonic() + 0.3))
+        await run_command("sleep 600", account=account, limits=Limits(timeout_at_s=time.monotonic() + EXPIRING_S))
 
 
 async def test_a_command_does_not_start_after_the_end_of_its_lease(account: Account, tmp_path: Path) -> None:
@@ -238,7 +238,7 @@ async def test_only_the_ends_of_a_flood_are_masked(account: Account, monkeypatch
 async def test_a_command_that_ignores_sigterm_is_killed(
     account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.cli.worker.shell_process.STOP_GRACE_S", 0.2)
+    monkeypatch.setattr("raftsched.cli.worker.shell_process.STOP_GRACE_S", EXPIRING_S)
     command = "trap '' TERM; echo $$ > pid.new; mv pid.new pid; while :; do sleep 0.1; done"
     running = asyncio.create_task(run_command(command, account=account))
     await eventually((tmp_path / "pid").exists)
@@ -249,7 +249,10 @@ async def test_a_command_that_ignores_sigterm_is_killed(
     await eventually(lambda: not alive(pid))
 
 
-async def test_the_children_of_a_cancelled_command_get_time_to_clean_up(account: Account, tmp_path: Path) -> None:
+async def test_the_children_of_a_cancelled_command_get_time_to_clean_up(
+    account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shell_process, "STOP_GRACE_S", DEADLINE_S)
     script = "trap 'sleep 0.3; touch clean; exit' TERM; touch begun; while :; do sleep 0.05; done"
     (tmp_path / "script").write_text(script)
     running = asyncio.create_task(run_command("sh ./script; echo ended", account=account))

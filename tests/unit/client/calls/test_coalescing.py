@@ -1,6 +1,7 @@
 """Concurrent creates are coalesced into bulk calls, and each caller still gets its own response or error."""
 
 import asyncio
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -22,7 +23,7 @@ from raftsched.client.calls import coalescing
 from raftsched.client.transport import failover
 from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S, advance_loop_clock
 
 pytestmark = pytest.mark.usefixtures("_send_streams")
 
@@ -36,6 +37,17 @@ async def create(client: Client, *names: str) -> list[Job | BaseException]:
     async with asyncio.timeout(DEADLINE_S):
         calls = (client.create("h", run_at=NOW, name=name, request_id=f"key-{name}") for name in names)
         return await asyncio.gather(*calls, return_exceptions=True)
+
+
+def hang_for_one_attempt(patch: pytest.MonkeyPatch) -> Callable[[Any], Any]:
+    """Returns a script step that never responds, and makes the attempt time out once the node has received it."""
+    patch.setattr(failover, "_FIRST_ATTEMPT_S", attempt_s := DEADLINE_S / 4)
+
+    async def step(context: Any) -> None:
+        advance_loop_clock(attempt_s)
+        await hang(context)
+
+    return step
 
 
 def names_of(request: Any) -> list[str]:
@@ -94,7 +106,7 @@ async def test_queued_creates_are_sent_when_the_call_in_flight_ends(monkeypatch:
 
 
 async def test_a_hung_call_delays_queued_creates_only_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 0.05)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", EXPIRING_S)
     async with JobsNode() as node, Client([node.address]) as client:
         blocking = [BlockingStep() for _ in range(coalescing.MAX_CALLS)]
         node.script.extend(blocking)
@@ -145,17 +157,18 @@ async def test_a_bulk_call_fails_over_to_the_next_node() -> None:
         assert all(isinstance(job, Job) for job in jobs)
 
 
-@pytest.mark.parametrize("max_wait_s", [0.0, 60.0])
+@pytest.mark.parametrize(("max_wait_s", "requests"), [(0.0, 4), (DEADLINE_S, 2)], ids=["singly", "no time left"])
 async def test_a_timed_out_bulk_call_is_not_reported_as_a_definite_failure(
-    max_wait_s: float, monkeypatch: pytest.MonkeyPatch
+    max_wait_s: float, requests: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # With 0, each create is retried singly after the bulk call fails. With 60, it has too little time left for that.
+    # After the bulk call fails, each create is retried singly if it has this much time left.
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", max_wait_s)
-    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.05)
-    async with JobsNode() as node, Client([node.address], timeout_s=0.6) as client:
-        node.script.extend([hang, *[refusal(UNAVAILABLE, "NO_QUORUM")] * 50])
+    async with JobsNode() as node, Client([node.address], timeout_s=DEADLINE_S) as client:
+        refuse = last(refusal(UNAVAILABLE, "NO_QUORUM"), monkeypatch)
+        node.script.extend([hang_for_one_attempt(monkeypatch), *[refuse] * 3])
         errors = await create(client, "a", "b")
         assert [type(error) for error in errors] == [DeadlineExceeded] * 2
+        assert len(node.requests) == requests
 
 
 async def test_full_disks_are_reported_without_a_retry() -> None:
@@ -193,7 +206,7 @@ async def test_after_the_timeout_each_caller_gets_its_own_error(monkeypatch: pyt
         assert isinstance(second, NoQuorum)
         assert (first.request_id, second.request_id) == ("key-a", "key-b")
         node.script.append(hang)
-        async with Client([node.address], timeout_s=0.3) as client:
+        async with Client([node.address], timeout_s=EXPIRING_S) as client:
             assert all(isinstance(error, DeadlineExceeded) for error in await create(client, "a", "b"))
 
 
@@ -269,10 +282,8 @@ async def test_a_message_is_bounded_by_number_and_bytes(monkeypatch: pytest.Monk
 
 
 async def test_a_node_that_hangs_costs_one_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
-    # The retry gets twice this timeout.
-    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 1.0)
-    async with JobsNode() as node, Client([node.address]) as client:
-        node.script.append(hang)
+    async with JobsNode() as node, Client([node.address], timeout_s=DEADLINE_S) as client:
+        node.script.append(hang_for_one_attempt(monkeypatch))
         jobs = await create(client, "a", "b")
         assert not any(isinstance(job, RaftschedError) for job in jobs)
         assert [names_of(request) for request in node.requests] == [["a", "b"]] * 2

@@ -35,7 +35,7 @@ from raftsched.client.messages import batches
 from raftsched.client.transport import channels, failover
 from raftsched.client.transport.target import Target
 from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
@@ -224,7 +224,7 @@ async def test_after_the_timeout_the_last_error_is_raised_with_the_request_id(
         assert failed.value.retryable
         assert [request.request_id for request in node.requests] == [failed.value.request_id] * 3
         node.script.append(hang)
-        async with Client([node.address], timeout_s=0.3) as client:
+        async with Client([node.address], timeout_s=EXPIRING_S) as client:
             with pytest.raises(DeadlineExceeded):
                 await client.get(1)
 

@@ -17,7 +17,7 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import job_message
 from raftsched.client.transport import failover
 from tests.unit.client.scripted_jobs import JobsNode, refusal
-from tests.waiting import DEADLINE_S, sleep_while
+from tests.waiting import DEADLINE_S, EXPIRING_S, sleep_while
 
 TWICE = datetime(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
 TIMES = [TWICE, TWICE.replace(fold=1), datetime(1969, 1, 1, 0, 0, 0, 7, UTC), datetime.max.replace(tzinfo=UTC)]
@@ -87,11 +87,11 @@ async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatc
 
     def slow() -> Iterator[JobSpec]:
         yield from [JobSpec("h")] * 11
-        sleep_while("the source blocks the event loop", 0.2)
+        sleep_while("the source blocks the event loop", 2 * EXPIRING_S)
         # Give the retry a timeout that suffices on a slow machine, and advance the clock so that the blocking still
         # appears longer than that timeout.
         client._default_timeout_s = DEADLINE_S
         monkeypatch.setattr(create_calls, "monotonic", lambda: time.monotonic() + DEADLINE_S)
 
-    async with JobsNode() as node, Client([node.address], timeout_s=0.1) as client:
+    async with JobsNode() as node, Client([node.address], timeout_s=EXPIRING_S) as client:
         assert len(await client.create_many(slow())) == 11

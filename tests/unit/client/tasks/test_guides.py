@@ -17,7 +17,7 @@ from raftsched.client.worker import default
 from tests.shop.roles import ClusterWithRoles, Tokens, enforce_roles
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.pages import ROOT, code_blocks
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 pytestmark = pytest.mark.cluster
 
@@ -97,12 +97,13 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans(tokens: Tok
     jobs.client.close()
 
 
-async def test_the_fastapi_page_responds_with_503_while_the_cluster_is_down() -> None:
+async def test_the_fastapi_page_responds_with_503_while_the_cluster_is_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", DEADLINE_S)
     shop: dict[str, Any] = {"__name__": "shop"}
-    exec(code_blocks(ROOT / "docs" / "fastapi.md", "python")[0].replace("timeout=20", "timeout=0.1"), shop)
+    exec(code_blocks(ROOT / "docs" / "fastapi.md", "python")[0].replace("timeout=20", f"timeout={EXPIRING_S}"), shop)
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
-        with SyncClient([f"127.0.0.1:{refusing.getsockname()[1]}"], timeout_s=0.1) as shop["jobs"].client:
+        with SyncClient([f"127.0.0.1:{refusing.getsockname()[1]}"], timeout_s=EXPIRING_S) as shop["jobs"].client:
             async with httpx.AsyncClient(transport=httpx.ASGITransport(shop["api"]), base_url="http://shop") as browser:
                 assert (await browser.post("/exports", json={"table": "orders"})).status_code == 503
                 assert (await browser.get("/exports/1")).status_code == 503

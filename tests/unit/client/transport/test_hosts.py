@@ -11,6 +11,7 @@ from raftsched.client.transport.delays import create_on_any_release
 from raftsched.v1 import job_pb2
 from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode, hang
+from tests.waiting import EXPIRING_S
 
 
 async def output_of(directory: Path, node: JobsNode, source: str) -> list[str]:
@@ -160,7 +161,7 @@ async def test_a_call_ends_at_its_timeout_when_grpc_keeps_no_deadline() -> None:
 
     async with JobsNode() as node, Client([node.address]) as client:
         with pytest.raises(DeadlineExceeded, match="gRPC did not end the call"):
-            await client._pool.call(lambda _stubs: stands_still, job_pb2.GetJobRequest(), timeout_s=0.01)
+            await client._pool.call(lambda _stubs: stands_still, job_pb2.GetJobRequest(), timeout_s=EXPIRING_S)
 
 
 async def test_a_client_whose_thread_is_blocked_raises_and_recovers() -> None:
@@ -191,7 +192,7 @@ async def test_a_blocked_thread_fails_a_call_at_its_own_timeout_even_if_the_clie
         with SyncClient([node.address], timeout_s=3_600) as client:
             client._own_thread()._loop.call_soon_threadsafe(release.wait, 30)
             with pytest.raises(DeadlineExceeded, match="thread is stuck"):
-                await asyncio.to_thread(client.wait_result, 1, timeout=0.1)
+                await asyncio.to_thread(client.wait_result, 1, timeout=EXPIRING_S)
             release.set()
 
 
@@ -203,7 +204,7 @@ async def test_a_second_request_for_an_older_node_gets_no_second_timeout() -> No
 
     request = job_pb2.CreateJobRequest(request_id="r")
     request.job.delay.FromSeconds(5)
-    async with JobsNode() as node, Client([node.address], timeout_s=0.01) as client:
+    async with JobsNode() as node, Client([node.address], timeout_s=EXPIRING_S) as client:
         with pytest.raises(DeadlineExceeded) as raised:
             await create_on_any_release(client, send, request)
     assert raised.value.request_id == "r"

@@ -23,13 +23,13 @@ from raftsched.client.transport.target import Target
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 
 @pytest.fixture
 def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.3)
-    monkeypatch.setattr(channels, "_REPLACE_AFTER_S", 0.1)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", EXPIRING_S)
+    monkeypatch.setattr(channels, "_REPLACE_AFTER_S", EXPIRING_S / 2)
 
 
 def test_a_timeout_hides_an_earlier_error_only_if_it_puts_the_outcome_in_doubt() -> None:
@@ -115,11 +115,13 @@ async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monke
 
 @pytest.mark.usefixtures("_short_timeouts")
 async def test_a_slow_handshake_is_not_restarted() -> None:
-    async with JobsNode() as node, FaultyProxy(node.address, connect_s=0.5) as proxy:
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy:
+        proxy.may_connect.clear()
         pool = channels.ChannelPool(Target([proxy.address]))
         request = cluster_pb2.GetStatusRequest()
         with pytest.raises(Unavailable):
-            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=0.2)
+            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=EXPIRING_S)
+        proxy.may_connect.set()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
             await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=DEADLINE_S)
@@ -127,13 +129,13 @@ async def test_a_slow_handshake_is_not_restarted() -> None:
         assert proxy.connections == 1
 
 
-@pytest.mark.usefixtures("_short_timeouts")
-async def test_attempts_get_more_time_after_a_slow_response() -> None:
-    given_s = []
+async def test_attempts_get_more_time_after_a_slow_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    given_s, clock_s = [], [0.0]
+    monkeypatch.setattr(blocking, "now_s", lambda: sum(clock_s))
 
     async def slow(_request: object, **options: float) -> None:
         given_s.append(options["timeout"])
-        await asyncio.sleep(0.25)
+        clock_s.append(0.8 * options["timeout"])
 
     pool = channels.ChannelPool(Target(["127.0.0.1:1"]))
     for _ in range(2):

@@ -16,7 +16,7 @@ from raftsched.client.transport import blocking, channels, failover, send_stream
 from raftsched.client.transport.byte_stream import ByteStream
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, refusal
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 pytestmark = pytest.mark.usefixtures("_send_streams")
 
@@ -102,7 +102,7 @@ async def test_a_peer_that_cannot_stream_gets_unary_calls(connect, monkeypatch, 
 
     monkeypatch.setattr(JobsNode, "SendJobs", serve)
     if fault == "buffers":
-        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.1)
+        monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", EXPIRING_S)
     async with JobsNode() as node:
         create = connect(node.address)
         await create()

@@ -35,7 +35,7 @@ from tests.unit.api.support import LocalCore
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 pytestmark = pytest.mark.usefixtures("_send_streams")
 
@@ -138,7 +138,9 @@ async def test_a_send_whose_connection_breaks_is_repeated_on_another_node_with_i
 @pytest.mark.parametrize("hung", [1, 2])
 async def test_a_node_that_is_silent_in_the_handshake_is_passed_over(send, hung: int, monkeypatch) -> None:
     """An attempt may take the whole send timeout here, so waiting for one would fail the send."""
-    monkeypatch.setattr(sockets, "_HANDSHAKE_SILENCE_S", 0.01)
+    monkeypatch.setattr(sockets, "_HANDSHAKE_SILENCE_S", EXPIRING_S)
+    # While the silent nodes cool down, the last node's handshake has no limit.
+    monkeypatch.setattr(failover, "_COOLDOWN_S", DEADLINE_S)
     monkeypatch.setattr(sockets.SocketPool, "_pick", lambda pool: pool._first_healthy(-pool._next, advance=0))
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
         silent = [f"127.0.0.1:{server.getsockname()[1]}" for server in (first, second)[:hung]]
@@ -157,7 +159,7 @@ async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at
     async with JobsNode() as node:
         app, note = application(node.address)
         await send(note)
-        app.send_timeout = timedelta(seconds=0.05)
+        app.send_timeout = timedelta(seconds=EXPIRING_S)
         # Every attempt hangs, because a send gets a second try if a busy host has stalled its event loop.
         node.script.extend([hang] * 10)
         # The clock of the breaker stands still, so its pause never ends.
@@ -274,7 +276,7 @@ async def test_a_cancelled_send_closes_its_connection() -> None:
 
 
 async def test_a_wait_ends_at_its_timeout_although_the_node_hangs(monkeypatch) -> None:
-    monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", 0.05)
+    monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", EXPIRING_S)
     async with JobsNode() as node:
         node.script.append(hang)
         with pytest.raises(WaitTimeout, match="no node has responded"):
@@ -389,11 +391,11 @@ async def test_every_kind_of_credentials_connects_or_is_refused_as_in_grpc(tls_n
 @pytest.mark.parametrize("hangs", [False, True])
 async def test_a_large_send_gets_no_extra_time_in_an_outage(hangs: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "_SLOWEST_BYTES_PER_S", 10)
-    monkeypatch.setattr(sockets, "_SHORTEST_ATTEMPT_S", 0.05)
+    monkeypatch.setattr(sockets, "_SHORTEST_ATTEMPT_S", EXPIRING_S)
     with socket.socket() as node:
         node.bind(("127.0.0.1", 0))
         if hangs:
             node.listen()
-        _, note = application(f"127.0.0.1:{node.getsockname()[1]}", send_timeout=0.05)
+        _, note = application(f"127.0.0.1:{node.getsockname()[1]}", send_timeout=EXPIRING_S)
         with pytest.raises(Unavailable):
             await asyncio.wait_for(note.asend("a" * 100_000), DEADLINE_S)

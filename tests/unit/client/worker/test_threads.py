@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from raftsched.client.worker.threads import DaemonExecutor, DaemonThreads
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 
 async def test_a_thread_that_could_not_be_started_is_started_by_a_later_call(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,7 +23,7 @@ async def test_a_thread_that_could_not_be_started_is_started_by_a_later_call(mon
 
 
 async def test_the_executor_returns_results_raises_errors_and_abandons_stuck_calls() -> None:
-    executor = DaemonExecutor(0.1)
+    executor = DaemonExecutor(EXPIRING_S)
     asyncio.get_running_loop().set_default_executor(executor)
     assert await asyncio.gather(*(asyncio.to_thread(abs, -number) for number in range(100))) == list(range(100))
     with pytest.raises(ValueError, match="invalid literal"):

@@ -12,7 +12,7 @@ from raftsched.client import Context, InvalidField, PermanentError, StopReason, 
 from raftsched.client.worker import waits
 from raftsched.v1 import worker_pb2
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_MS, EXPIRING_S
 
 
 async def test_a_batch_is_acknowledged_in_columns_with_few_messages() -> None:
@@ -158,7 +158,6 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
 
 
 async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.2)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)
         gate = asyncio.Event()
@@ -173,6 +172,8 @@ async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatc
             cluster.nodes[0].idle = True
             entries = cluster.add("slow", 10)
             cluster.lease_to(connection, entries)
+            await cluster.until(lambda: worker.stats.running == 2)
+            monkeypatch.setattr(waits, "_MAX_WAIT_S", EXPIRING_S)
             await cluster.until(lambda: len(cluster.released) == 8)
             assert sorted(cluster.released) == [entry.id for entry in entries[2:]]
             gate.set()
@@ -181,12 +182,13 @@ async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatc
 
 async def test_executions_prefetched_before_handlers_slowed_down_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slots keep becoming free, but too slowly for the executions at the end of the block."""
-    monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.4)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
 
         @worker.handler("slow")
         async def slow(_context: Context, _payload: bytes) -> None:
+            # The limit applies only once the first execution has started, and outlasts two handlers.
+            monkeypatch.setattr(waits, "_MAX_WAIT_S", 8 * EXPIRING_S)
             await asyncio.sleep(0.15)
 
         async with serving(worker):
@@ -210,7 +212,7 @@ async def test_a_handler_may_use_timeouts_and_its_own_task_before_it_suspends() 
         @worker.handler("timeout")
         async def timeout(_context: Context, _payload: bytes) -> None:
             try:
-                async with asyncio.timeout(0.01):
+                async with asyncio.timeout(EXPIRING_S):
                     await asyncio.Event().wait()
             except TimeoutError:
                 outcomes.append("timed out")
@@ -336,10 +338,10 @@ async def test_a_run_timeout_ends_the_handler_and_fails_the_attempt() -> None:
                 ended.set()
 
         async with serving(worker):
-            (entry,) = cluster.add("endless", run_timeout_ms=150)
+            (entry,) = cluster.add("endless", run_timeout_ms=EXPIRING_MS)
             await cluster.until(lambda: entry.state == "FAILED")
             await asyncio.wait_for(ended.wait(), DEADLINE_S)
-        assert entry.errors == ["run timeout of 150 ms exceeded"]
+        assert entry.errors == [f"run timeout of {EXPIRING_MS} ms exceeded"]
 
 
 @pytest.mark.parametrize(

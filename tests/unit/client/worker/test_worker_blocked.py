@@ -7,8 +7,9 @@ import threading
 import pytest
 
 from raftsched.client import Context, HandlersStuck, StopReason, Worker
+from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_MS, EXPIRING_S
 
 
 @pytest.mark.parametrize("survives", [False, True])
@@ -58,24 +59,29 @@ async def test_a_blocked_event_loop_stops_thread_handlers_in_time_and_fails_the_
 
 
 async def test_a_worker_whose_slots_all_hold_stuck_handlers_logs_that_and_exits(
-    caplog: pytest.LogCaptureFixture,
+    caplog: pytest.LogCaptureFixture, clock: WorkerClock
 ) -> None:
     may_end = threading.Event()
+    begun: list[Context] = []
     async with ScriptedCluster() as cluster:
-        worker = Worker(cluster.addresses, concurrency=2, stuck_after=0.02)
+        worker = Worker(cluster.addresses, concurrency=2, stuck_after=EXPIRING_S)
 
         @worker.handler("no-timeout")
-        def no_timeout(_context: Context, _payload: bytes) -> None:
+        def no_timeout(context: Context, _payload: bytes) -> None:
+            begun.append(context)
             may_end.wait(2 * DEADLINE_S)
 
         task = asyncio.create_task(worker.serve())
         try:
-            cluster.add("no-timeout", run_timeout_ms=50)
-            await cluster.until(lambda: "1 of 2 handler slots are held" in caplog.text)
+            cluster.add("no-timeout", run_timeout_ms=EXPIRING_MS)
+            await cluster.until(lambda: begun)
+            await cluster.until(lambda: clock.advance() and "1 of 2 handler slots are held" in caplog.text)
             assert not task.done()
-            cluster.add("no-timeout", run_timeout_ms=50)
+            cluster.add("no-timeout", run_timeout_ms=EXPIRING_MS)
+            await cluster.until(lambda: len(begun) == 2)
+            await cluster.until(lambda: clock.advance() and task.done())
             with pytest.raises(HandlersStuck, match="no-timeout"):
-                await asyncio.wait_for(task, DEADLINE_S)
+                await task
         finally:
             may_end.set()
             task.cancel()

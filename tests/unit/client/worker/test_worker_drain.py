@@ -13,7 +13,7 @@ from raftsched.client import Context, StopReason, Worker
 from raftsched.client.worker import link
 from raftsched.dispatch.worker_messages import release_command
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_MS
 
 
 async def test_a_drain_waits_for_running_handlers_releases_the_rest_and_sends_goodbye() -> None:
@@ -73,7 +73,7 @@ async def test_many_unstarted_executions_are_released_in_messages_within_the_nod
 
 async def test_handlers_that_take_longer_than_the_grace_are_stopped_and_run_again_elsewhere() -> None:
     async with ScriptedCluster() as cluster:
-        worker = Worker(cluster.addresses, grace=timedelta(milliseconds=100))
+        worker = Worker(cluster.addresses, grace=timedelta(milliseconds=EXPIRING_MS))
         contexts: list[Context] = []
 
         @worker.handler("endless")

@@ -8,6 +8,7 @@ from raftsched.client.worker import session, streams
 from raftsched.v1.worker_pb2 import WorkerMessage
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.waiting import EXPIRING_S
 
 
 def worker_at(address: str, runs: list[int]) -> Worker:
@@ -62,7 +63,7 @@ async def test_the_stream_to_a_node_that_hangs_during_its_shutdown_is_aborted(
     monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(session, "_AT_RISK_FRACTION", 0.01 if limit == "session" else 100)
-    monkeypatch.setattr(streams, "_HALF_CLOSE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
+    monkeypatch.setattr(streams, "_HALF_CLOSE_TIMEOUT_S", 3_600 if limit == "session" else EXPIRING_S)
     # Disable the ping timeout, because a load balancer would respond to pings for the hung node.
     options = dict(channels.CHANNEL_OPTIONS) | {"grpc.http2.ping_timeout_ms": 3_600_000}
     monkeypatch.setattr(channels, "CHANNEL_OPTIONS", tuple(options.items()))

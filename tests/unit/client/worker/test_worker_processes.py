@@ -19,7 +19,7 @@ from raftsched.client.worker.threads import DaemonThreads
 from raftsched.v1 import worker_pb2
 from tests.unit.client import handlers_for_processes as handlers
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, serving
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_MS
 
 
 def exists(pid: int) -> bool:
@@ -275,8 +275,8 @@ async def test_a_run_timeout_kills_a_starting_process_only_if_it_hangs(
             assert first.snooze
             if hangs:
                 monkeypatch.setattr("raftsched.client.worker.processes._MAX_START_S", 0.0)
-                (late,) = cluster.add("pid", run_timeout_ms=200)
-                await cluster.until(lambda: "run timeout of 200 ms exceeded" in late.errors)
+                (late,) = cluster.add("pid", run_timeout_ms=EXPIRING_MS)
+                await cluster.until(lambda: f"run timeout of {EXPIRING_MS} ms exceeded" in late.errors)
             else:
                 # The gate opens only once, so a second process would never become ready.
                 await asyncio.to_thread(gate.write_text, "")

@@ -8,10 +8,11 @@ from typing import Any
 import pytest
 
 from raftsched.client import Context, StopReason, Worker
-from raftsched.client.worker import link, session, streams, waits
+from raftsched.client.worker import session, streams, waits
 from raftsched.v1 import worker_pb2
 from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, serving
+from tests.waiting import DEADLINE_S, EXPIRING_S, advance_loop_clock
 
 
 def started_worker(cluster: ScriptedCluster, gate: asyncio.Event, contexts: list[Context], **options: Any) -> Worker:
@@ -60,7 +61,7 @@ async def test_acks_on_a_stream_that_dies_are_resent_through_another_node() -> N
 async def test_releases_made_while_disconnected_are_sent_after_reconnecting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(session, "_RELEASE_DROPPED_AFTER_S", 0.05)
+    monkeypatch.setattr(session, "_RELEASE_DROPPED_AFTER_S", EXPIRING_S)
     async with ScriptedCluster(1) as cluster:
         (node,) = cluster.nodes
         gate = asyncio.Event()
@@ -349,7 +350,7 @@ def send_cancel(
 async def test_a_worker_survives_a_node_that_dies_while_its_stream_waits_for_the_opening_lock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(streams, "_WELCOME_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(streams, "_WELCOME_TIMEOUT_S", timeout_s := DEADLINE_S / 4)
     async with ScriptedCluster(2) as cluster:
         for node in cluster.nodes:
             node.deaf = True
@@ -360,14 +361,12 @@ async def test_a_worker_survives_a_node_that_dies_while_its_stream_waits_for_the
             (waiting,) = [node for node in cluster.nodes if node is not asked]
             await waiting.stop()
             asked.deaf = False
+            advance_loop_clock(timeout_s)
             await cluster.until(lambda: asked.connections)
 
 
-async def test_a_worker_switches_to_the_cluster_that_replaced_its_own(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(link, "_CLUSTER_GONE_AFTER_S", 0.1)
-    async with ScriptedCluster(1, ttl_ms=600) as cluster:
+async def test_a_worker_switches_to_the_cluster_that_replaced_its_own(clock: WorkerClock) -> None:
+    async with ScriptedCluster(1, ttl_ms=30_000) as cluster:
         (node,) = cluster.nodes
         cluster.cluster_id = "old"
         gate = asyncio.Event()
@@ -379,8 +378,11 @@ async def test_a_worker_switches_to_the_cluster_that_replaced_its_own(
             cluster.cluster_id = "restored"
             cluster.sessions.clear()
             await node.start()
+            await cluster.until(lambda: len(node.messages("hello")) > 2)
+            assert not cluster.sessions
+            clock.now_s += 31
             (entry,) = cluster.add("wait")
-            await cluster.until(lambda: entry.state == "SUCCEEDED")
+            await cluster.until(lambda: clock.advance() and entry.state == "SUCCEEDED")
         sessions = [(hello.cluster_id, hello.session) for hello in node.messages("hello")]
         # The worker keeps naming the old cluster for as long as it may still have leases there.
         assert sessions[0] == sessions[-1] == ("", 0)
