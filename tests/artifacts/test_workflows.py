@@ -10,8 +10,7 @@ import yaml
 
 from tests.containers.tools import ROOT, output_of, tools
 
-# A hosted repository has moved the directory into place.
-GITHUB = ROOT / ".github" if (ROOT / ".github").exists() else ROOT / ".ci" / "github"
+GITHUB = ROOT / ".github"
 JOBS = {
     name: job for path in GITHUB.glob("workflows/*") for name, job in yaml.safe_load(path.read_text())["jobs"].items()
 }

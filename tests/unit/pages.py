@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-_DIRECTORIES = (".ci", "bench", "clients", "cluster", "docs", "examples", "proto", "src", "tests")
+_DIRECTORIES = (".ci", ".github", "bench", "clients", "cluster", "docs", "examples", "proto", "src", "tests")
 _NOT_OURS = {"__pycache__", "node_modules", "raftsched.egg-info", ".venv"}
 _BUILT = ("clients/java/target", "clients/typescript/dist", "clients/typescript/src/gen")
 _FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
