@@ -1,4 +1,4 @@
-"""Maps changed paths to the tests that are most likely to notice, for `tests/run --changed`.
+"""Maps changed paths to the suites and tests that they touch, for `tests/run --changed`.
 
 All paths are relative to the repository's root.
 """
@@ -11,38 +11,8 @@ from pathlib import Path
 
 import pytest
 
-PACKAGE = Path("src/raftsched")
-_REPLICATED = ("released/test_golden_logs.py", "sim/test_seeds.py", "reference")
-# The tests that neither mirror nor import what they check: for each prefix of a path, patterns below tests/.
-FURTHER_TESTS = {
-    ".ci/": ("unit/test_suite.py", "artifacts"),
-    "README.md": ("unit/test_docs_examples.py",),
-    "bench/": ("*/test_bench_*.py",),
-    "clients/": ("conformance",),
-    "clients/python/": ("unit/test_client_package.py", "cluster/test_client_distribution.py"),
-    "cluster/": ("containers",),
-    "docs/": ("unit/test_docs_*.py",),
-    "examples/": ("unit/test_docs_examples.py",),
-    "proto/": ("released/test_surface.py", "unit/api/calls", "unit/api/http"),
-    "pyproject.toml": ("artifacts", "private_apis", "unit/test_package.py", "cluster/test_lowest_versions.py"),
-    "src/raftsched/api/apply/": ("unit/client/tasks/test_rollouts.py",),
-    "src/raftsched/api/grpc_release.py": ("private_apis",),
-    "src/raftsched/celery/": ("private_apis",),
-    "src/raftsched/cli/": ("released/test_surface.py",),
-    "src/raftsched/client/": ("released/test_surface.py",),
-    "src/raftsched/dashboard/": ("dashboard",),
-    "src/raftsched/dispatch/": ("sim/test_seeds.py",),
-    "src/raftsched/django/": ("cluster/test_django*.py", "private_apis"),
-    "src/raftsched/inputs/": ("unit/api/calls", "unit/api/jobs", "released/test_fingerprints.py"),
-    "src/raftsched/model/": _REPLICATED,
-    "src/raftsched/node/": ("sim/test_seeds.py", "cluster/test_node_faults.py"),
-    "src/raftsched/outbox/": ("cluster/test_outbox.py",),
-    "src/raftsched/pki/": ("unit/cli/certs",),
-    "src/raftsched/raft/": ("sim/test_seeds.py", "sim/test_mutants.py", "cluster/test_node_faults.py"),
-    "src/raftsched/state/": _REPLICATED,
-    "src/raftsched/store/": _REPLICATED,
-    "tests/shop/": ("unit/django", "cluster/test_django*.py", "cluster/test_outbox.py"),
-}
+from tests.suites import INPUTS_OF_ALL, SUITES, Suite, matches
+
 # Parsing every test file would take seconds.
 _IMPORT = re.compile(r"^ *(?:import ([\w.]+)|from ([\w.]+) import (\([^)]*|.*))", re.MULTILINE)
 
@@ -60,19 +30,17 @@ def changed_paths(root: Path, commit: str) -> set[Path]:
     return untracked | listed("diff", "-z", "--name-only", "--no-renames", commit, "--")
 
 
-def affected_tests(root: Path, changed: Iterable[Path]) -> set[Path]:
-    """Returns test files and directories of tests."""
+def touched_suites(changed: Iterable[Path]) -> set[Suite]:
+    return {suite for path in changed for suite in SUITES.values() if matches(str(path), suite.inputs + INPUTS_OF_ALL)}
+
+
+def changed_tests(root: Path, changed: Iterable[Path]) -> set[Path]:
+    """Returns the test files, and the directories of tests, that use the changed files below tests/."""
     importers = _importers(root)
     found: set[Path] = set()
     for path in changed:
         if path.is_relative_to("tests") and path.suffix != ".md":
             found |= _users(path, importers) or _nearest_tests(root, path)
-        elif path.is_relative_to(PACKAGE) and path.suffix == ".py":
-            found |= _nearest_tests(root, "tests/unit" / path.relative_to(PACKAGE))
-            found |= {one for one in importers[_module(path)] if _is_test(one) and one.is_relative_to("tests/unit")}
-        for prefix, patterns in FURTHER_TESTS.items():
-            if str(path).startswith(prefix):
-                found |= {one.relative_to(root) for pattern in patterns for one in root.glob(f"tests/{pattern}")}
     return {path for path in found if (root / path).exists()}
 
 
@@ -81,7 +49,7 @@ def _is_test(path: Path) -> bool:
 
 
 def _module(path: Path) -> str:
-    return ".".join(path.with_suffix("").parts).removeprefix("src.").removesuffix(".__init__")
+    return ".".join(path.with_suffix("").parts).removesuffix(".__init__")
 
 
 def _importers(root: Path) -> dict[str, set[Path]]:

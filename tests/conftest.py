@@ -1,9 +1,7 @@
 """Settings for all tests: seeded examples, and a time limit for each test."""
 
-import gc
 import os
 import signal
-from collections.abc import Generator
 
 import pytest
 from hypothesis import settings
@@ -11,7 +9,7 @@ from hypothesis import settings
 from tests.grpc_forks import disable_fork_support
 from tests.waiting import TIMEOUT_SCALE
 
-pytest_plugins = ["tests.parallel", "tests.selection", "tests.skips", "tests.soak", "tests.times"]
+pytest_plugins = [f"tests.{name}" for name in ("leaks", "parallel", "progress", "selection", "skips", "soak", "times")]
 
 # These limits end a test that hangs. They include its fixtures, which may have to download a program first.
 TIME_LIMIT_S = 600 * TIMEOUT_SCALE
@@ -35,27 +33,6 @@ def _grpc_without_fork_support() -> None:
 def _own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Shell workers that tests kill must leave no records in the user's home."""
     os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    # Hypothesis looks for the owner of its own generator with `gc.get_referrers`, which cannot see frozen objects.
-    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Freezes the garbage collector's objects after test collection.
-
-    They live to the end, and each scan takes 0.2 s.
-    """
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.freeze()
-        # Nodes run with this threshold too.
-        gc.set_threshold(20_000)
-        gc.enable()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

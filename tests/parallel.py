@@ -9,7 +9,6 @@ Importing a test module must not start a thread or use gRPC, since neither survi
 """
 
 import atexit
-import gc
 import io
 import math
 import os
@@ -24,7 +23,8 @@ from multiprocessing.connection import Connection, Pipe, wait
 from typing import NoReturn
 
 import pytest
-from _pytest.unraisableexception import collect_unraisable
+
+from tests.leaks import report_remaining_leaks
 
 # The prefixes of the ids of tests that only compute, and have no deadlines in real time.
 CPU_BOUND = (
@@ -240,9 +240,7 @@ class _Child:
                 # After Ctrl-C, fixtures still have processes to stop.
                 self._session._setupstate.teardown_exact(None)
                 atexit._run_exitfuncs()
-            # As at the end of a serial run, finalizers report what the last tests have leaked.
-            gc.collect()
-            collect_unraisable(self._config)
+            report_remaining_leaks(self._config)
             code = 0
         except Exception:  # noqa: BLE001  the exit code fails the run
             traceback.print_exc()

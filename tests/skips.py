@@ -7,7 +7,16 @@ from typing import TypeVar
 
 import pytest
 
+from tests import programs
+from tests.suites import SHORT, suite_of
+
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """The short suite must skip nothing on a machine that has only Python. That is checked on every machine."""
+    programs.is_in_short_suite = suite_of(item) is SHORT and not item.get_closest_marker("soak")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -34,7 +43,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         *_, reason = report.longrepr
         files_by_reason[reason.removeprefix("Skipped: ")][report.nodeid.partition("::")[0]] += 1
     if files_by_reason:
-        terminalreporter.section("skipped; CONTRIBUTING.md lists what the whole suite needs")
+        terminalreporter.section("skipped; CONTRIBUTING.md lists what the tests need")
     for reason, files in sorted(files_by_reason.items()):
         terminalreporter.line(reason)
         for file, count in sorted(files.items()):

@@ -1,5 +1,11 @@
-"""A pytest plugin that ends a run of several directories with the wall time and the CPU time of each."""
+"""A pytest plugin that ends a run of several directories with each suite's CPU time, beside its budget.
 
+The report only informs. A machine's speed varies too much for a run to fail for its time.
+"""
+
+import os
+import statistics
+import time
 from collections import Counter
 from collections.abc import Generator
 from contextlib import suppress
@@ -7,15 +13,32 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from tests.selection import SELECTION
+from tests.suites import SHORT, SUITES, suite_of
+
+# The CPU time of `calibration_s` during a run on the machine for which the budgets are stated, a 2 GHz Xeon.
+REFERENCE_S = 0.02
+# A shared machine's speed changes during a run, so the calibration is repeated.
+CALIBRATE_EVERY_S = 10.0
+DIRECTORIES_SHOWN = 5
+
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Times())
 
 
-def directory_of(nodeid: str) -> str:
-    """Returns the test's row in the report. Each layer of the unit tests has its own."""
-    parts = nodeid.partition("::")[0].split("/")[:-1]
-    return "/".join(parts[: 3 if "unit" in parts else 2])
+def calibration_s() -> float:
+    """Returns the CPU time of a fixed piece of work that, like the tests, mostly interprets and allocates."""
+    began_s = time.thread_time()
+    for _ in range(20):
+        sorted({str(number): (number, number % 7) for number in range(2_000)}.items())
+    return time.thread_time() - began_s
+
+
+def row_of(item: pytest.Item) -> tuple[str, str]:
+    """Returns the test's suite and directory. Each layer of the unit tests counts as a directory."""
+    parts = item.nodeid.partition("::")[0].split("/")[:-1]
+    return suite_of(item).name, "/".join(parts[: 3 if "unit" in parts else 2])
 
 
 def used_cpu_s() -> float:
@@ -29,22 +52,31 @@ def used_cpu_s() -> float:
 
 
 class Times:
-    """Measures CPU time only when a process enters and leaves a directory, since listing its descendants is slow.
+    """Measures CPU time only when a process enters and leaves a row, since listing its descendants is slow.
 
     The difference travels in the last test's report, as `cpu_s`, so that it reaches the parent of a parallel run.
     """
 
     def __init__(self) -> None:
+        self._pid = os.getpid()
         self._cpu_at_entry_s: float | None = None
         self._is_leaving = False
-        self._tests: Counter[str] = Counter()
-        self._wall_s: Counter[str] = Counter()
-        self._cpu_s: Counter[str] = Counter()
+        self._rows: dict[str, tuple[str, str]] = {}
+        # By suite and directory.
+        self._tests: Counter[tuple[str, str]] = Counter()
+        self._cpu_s: Counter[tuple[str, str]] = Counter()
+        self._calibrations_s: list[float] = []
+        self._next_calibration_s = 0.0
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        self._rows = {item.nodeid: row_of(item) for item in session.items}
+        if SHORT in session.config.stash[SELECTION].suites:
+            self._cpu_s[SHORT.name, "collecting the tests"] = time.process_time()
 
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
         if self._cpu_at_entry_s is None:
             self._cpu_at_entry_s = used_cpu_s()
-        self._is_leaving = nextitem is None or directory_of(nextitem.nodeid) != directory_of(item.nodeid)
+        self._is_leaving = nextitem is None or self._rows[nextitem.nodeid] != self._rows[item.nodeid]
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -54,17 +86,29 @@ class Times:
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        directory = directory_of(report.nodeid)
-        self._tests[directory] += report.when == "setup"
-        self._wall_s[directory] += report.duration
-        self._cpu_s[directory] += getattr(report, "cpu_s", 0.0)
-
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        if len(self._tests) < 2:
+        if report.when != "teardown" or os.getpid() != self._pid:
             return
-        columns = (self._tests, self._wall_s, self._cpu_s)
-        terminalreporter.section("time by directory, summed over all processes")
-        terminalreporter.line(f"{'tests':>8}{'wall s':>8}{'CPU s':>8}")
-        for directory, _ in self._cpu_s.most_common():
-            terminalreporter.line("".join(f"{column[directory]:8.0f}" for column in columns) + f"  {directory}")
-        terminalreporter.line("".join(f"{column.total():8.0f}" for column in columns) + "  total")
+        self._tests[self._rows[report.nodeid]] += 1
+        self._cpu_s[self._rows[report.nodeid]] += getattr(report, "cpu_s", 0.0)
+        if time.monotonic() >= self._next_calibration_s:
+            self._next_calibration_s = time.monotonic() + CALIBRATE_EVERY_S
+            self._calibrations_s.append(calibration_s())
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+        if len({directory for _, directory in self._tests}) < 2:
+            return
+        selection, slowness = config.stash[SELECTION], statistics.fmean(self._calibrations_s) / REFERENCE_S
+        terminalreporter.section(f"CPU time by suite; the budgets are scaled by {slowness:.2f} for this machine")
+        terminalreporter.line(f"{'tests':>8}{'CPU s':>8}{'budget':>8}")
+        for name, suite in SUITES.items():
+            if not (tests := sum(count for (own, _), count in self._tests.items() if own == name)):
+                continue
+            cpu_s = Counter({directory: used_s for (own, directory), used_s in self._cpu_s.items() if own == name})
+            is_whole, budget_s = suite in selection.suites and not selection.is_partial, suite.budget_s * slowness
+            is_over = is_whole and cpu_s.total() > budget_s
+            budget = f"{budget_s:8.0f}" if is_whole else " " * 8
+            note = ", OVER ITS BUDGET" if is_over else "" if is_whole else ", in part"
+            terminalreporter.line(f"{tests:8}{cpu_s.total():8.0f}{budget}  {name}{note}", yellow=is_over)
+            for directory, used_s in cpu_s.most_common(DIRECTORIES_SHOWN if is_over else 0):
+                terminalreporter.line(f"{used_s:16.0f}{'':12}{directory}")
+        terminalreporter.line(f"{self._tests.total():8}{self._cpu_s.total():8.0f}{'':10}total")

@@ -11,10 +11,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.changes import FURTHER_TESTS, affected_tests, changed_paths
+from tests.changes import changed_paths, changed_tests, touched_suites
 from tests.parallel import CPU_BOUND, NICENESS, Pool
 from tests.programs import require_program
-from tests.selection import TESTS, quick_sample
+from tests.suites import INPUTS_OF_ALL, SUITES, matches
+from tests.unit.pages import PATHS, relative
 from tests.waiting import DEADLINE_S, DeadlinePassed, eventually, until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -36,13 +37,17 @@ def write(directory: Path, files: dict[str, str]) -> None:
         (directory / name).write_text(text)
 
 
+def run_pytest(directory: Path, *options: str, **environment: str) -> subprocess.CompletedProcess[str]:
+    """Runs pytest in the directory, with the suite's settings."""
+    command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT), **environment}
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
+
+
 def outcome_of(directory: Path, files: dict[str, str], *options: str, **environment: str) -> str:
-    """Writes these test files, runs pytest on them with the suite's settings, and returns its output."""
+    """Writes these test files, runs them, and returns the output."""
     write(directory, files)
-    options = (f"--rootdir={directory}", *options)
-    command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(directory)]
-    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **environment}
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
+    done = run_pytest(directory, *options, **environment)
     assert (done.returncode != 0) == bool(re.search("FAILED|! test process", done.stdout)), done.stdout + done.stderr
     return done.stdout
 
@@ -71,9 +76,8 @@ def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -
 
 
 def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> None:
-    *_, heading, first, first_files, second, second_files, _total = outcome_of(
-        tmp_path, {"test_some.py": SKIPS}, "-n2", CI=""
-    ).splitlines()
+    output = outcome_of(tmp_path, {"test_some.py": SKIPS}, "-n2", "--all", CI="")
+    *_, heading, first, first_files, second, second_files, _total = output.splitlines()
     assert "CONTRIBUTING.md" in heading
     assert (first, second) == ("no compiler", "no root")
     assert first_files.strip() == second_files.strip() == "1 in test_some.py"
@@ -102,30 +106,94 @@ def test_a_test_that_hangs_ends_at_the_scaled_time_limit(tmp_path: Path) -> None
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, "-n1", RAFTSCHED_TEST_TIMEOUT_SCALE="0.001")
 
 
-def item(nodeid: str, marker: str = "") -> SimpleNamespace:
-    return SimpleNamespace(nodeid=nodeid, path=TESTS / nodeid.partition("::")[0], get_closest_marker=marker.__eq__)
-
-
-def test_the_quick_run_has_all_checks_and_the_first_cheap_functions_of_each_file() -> None:
-    costly = [item("unit/a.py::nodes", "cluster"), item("unit/a.py::examples", "hypothesis")]
-    cases = [item(f"unit/a.py::f{function}[{case}]") for function in range(7) for case in range(2)]
-    other, checks = item("unit/b.py::f0"), [item(f"unit/test_house.py::f[{case}]") for case in range(7)]
-    assert quick_sample([*costly, *cases, other, *checks]) == [*checks, *cases[:10:2], other]
-
-
 @pytest.mark.parametrize("forks", [1, 2, 3, 16])
 def test_a_pool_gives_out_each_test_once_and_begins_with_the_costliest_directory(forks: int) -> None:
     counts = {"cluster": 9, "released": 1, "unit": 50}
-    items = [item(f"tests/{name}/a.py::f{number}") for name, count in counts.items() for number in range(count)]
+    items = [
+        SimpleNamespace(nodeid=f"tests/{name}/a.py::f{at}") for name, count in counts.items() for at in range(count)
+    ]
     taken = list(itertools.takewhile(bool, map(Pool(items, 0).take, itertools.cycle(range(forks)))))
     assert sorted(taken, key=items.index) == items
     assert taken[0] is items[0]
 
 
 def test_the_runner_names_only_paths_that_exist() -> None:
-    patterns = [f"{prefix}*" for prefix in (*CPU_BOUND, *FURTHER_TESTS)]
-    patterns += [f"tests/{pattern}" for further in FURTHER_TESTS.values() for pattern in further]
-    assert not [pattern for pattern in patterns if not any(ROOT.glob(pattern))]
+    paths = list(map(relative, PATHS))
+    patterns = {*CPU_BOUND, *INPUTS_OF_ALL, *(one for suite in SUITES.values() for one in suite.tests + suite.inputs)}
+    assert not [pattern for pattern in patterns if not any(matches(path, (pattern,)) for path in paths)]
+
+
+def test_the_manual_lists_every_suite() -> None:
+    assert re.findall(r"^\| `(\w+)` \|", (ROOT / "docs" / "testing.md").read_text(), re.MULTILINE) == list(SUITES)
+
+
+SUITE_TREE = {
+    "tests/unit/test_a.py": """
+import pytest
+
+def test_unit(): ...
+
+@pytest.mark.suite("long")
+def test_slow(): ...
+""",
+    "tests/cluster/test_b.py": """
+import pytest
+
+def test_fault(): ...
+
+@pytest.mark.suite("short")
+def test_scenario(): ...
+""",
+    "tests/dashboard/test_c.py": "def test_page(): ...",
+}
+
+
+def passed_in(output: str) -> set[str]:
+    return set(re.findall(r"^PASSED .*::test_(\w+)", output, re.MULTILINE))
+
+
+def suites_not_run(output: str) -> set[str]:
+    return set(re.findall(r"^(\w+)  ", output.partition("suites not run")[2], re.MULTILINE))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "passed", "left_out"),
+    [
+        ("", "unit scenario", set(SUITES) - {"short"}),
+        ("faults dashboard", "fault page", set(SUITES) - {"faults", "dashboard"}),
+        ("--all", "unit slow fault scenario page", set()),
+        ("tests/unit", "unit slow", set()),
+        ("long tests/unit", "slow", set()),
+        ("-k slow", "slow", set()),
+    ],
+)
+def test_a_run_has_the_suites_that_it_names_and_names_the_others(
+    tmp_path: Path, arguments: str, passed: str, left_out: set[str]
+) -> None:
+    output = outcome_of(tmp_path, SUITE_TREE, "-rp", *arguments.split())
+    assert passed_in(output) == set(passed.split())
+    assert suites_not_run(output) == left_out
+
+
+@pytest.mark.parametrize(("arguments", "mark"), [(["fault"], "faults"), ([], "fault")])
+def test_an_unknown_suite_is_refused_with_the_known_ones(tmp_path: Path, arguments: list[str], mark: str) -> None:
+    write(tmp_path, {"test_a.py": f"import pytest\n@pytest.mark.suite({mark!r})\ndef test_it(): ..."})
+    done = run_pytest(tmp_path, *arguments)
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR
+    assert ", ".join(SUITES) in done.stderr
+
+
+def test_a_test_of_the_short_suite_may_not_need_a_program_even_if_it_is_installed(tmp_path: Path) -> None:
+    tests = """
+import pytest
+from tests.programs import require_program
+
+@pytest.mark.parametrize("_", [pytest.param(name, marks=pytest.mark.suite(name)) for name in ("short", "long")])
+def test_it(_): require_program("sh")
+"""
+    output = outcome_of(tmp_path, {"test_a.py": tests}, "--all")
+    assert "this test needs sh; mark it with another suite" in output
+    assert re.findall(r"^FAILED .*\[(\w+)\]", output, re.MULTILINE) == ["short"]
 
 
 REAL_TIME = """
@@ -152,12 +220,32 @@ def test_computes_in_a_child():
 
 def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_path: Path) -> None:
     cpu_bound = f"import os\ndef test_priority(): assert os.nice(0) == {min(19, os.nice(0) + NICENESS)}"
-    output = outcome_of(tmp_path, {"tests/cluster/test_a.py": REAL_TIME, "tests/sim/test_b.py": cpu_bound}, "-n1")
+    output = outcome_of(
+        tmp_path, {"tests/cluster/test_a.py": REAL_TIME, "tests/sim/test_b.py": cpu_bound}, "-n1", "--all"
+    )
     assert output.splitlines()[-1].startswith("1 failed, 2 passed, 1 error in"), output
     assert "test process 0 ended with exit code 0" in output
     assert re.search(r"Captured stdout call -+\nsome output", output)
     assert (tmp_path / "tests/cluster/test_a.py.imports").read_text() == "once"
-    assert re.search(r" 3 +\d+ +[1-9]\d*  tests/cluster\n", output), output
+    assert re.search(r" 3 +[1-9]\d* +[1-9]\d*  faults\n", output), output
+
+
+OVER_BUDGET = """
+import tests.progress, tests.times
+
+tests.times.REFERENCE_S = 1e9
+tests.progress.LINE_EVERY_S = 0
+
+def test_first(): ...
+"""
+
+
+def test_a_run_shows_its_progress_and_a_suite_over_its_budget_but_does_not_fail_for_it(tmp_path: Path) -> None:
+    files = {"tests/unit/api/test_a.py": OVER_BUDGET, "tests/unit/cli/test_b.py": "def test_second(): ..."}
+    output = outcome_of(tmp_path, files, "-n1")
+    assert "1 of 2 tests finished, 0 failed" in output
+    assert re.search(r"short, OVER ITS BUDGET\n(.*\n)* +\d+ +tests/unit/api\n", output), output
+    assert output.splitlines()[-1].startswith("2 passed")
 
 
 HANGS_IN_TEARDOWN = """
@@ -177,12 +265,38 @@ def test_fails(): assert False
 def test_a_parallel_run_replaces_a_fork_that_outlasts_its_time_limit(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": HANGS_IN_TEARDOWN}, "-n1")
     assert "test process 0 hung, and was killed" in output
-    assert re.search("FAILED .*test_fails", output)
+    assert re.search(r"\d:\d\d  FAILED .*test_fails - assert False", output), "a failure is named at once"
 
 
-def test_a_leak_in_the_last_test_of_a_fork_fails_the_run(tmp_path: Path) -> None:
-    files = {"test_a.py": "import gc\ndef test_leaks(): gc.disable(); cycle = [open(__file__)]; cycle.append(cycle)"}
-    assert "test process 0 ended with exit code 1" in outcome_of(tmp_path, files, "-n1", "-Werror")
+LEAKS = """
+import pytest
+
+def leaking():
+    cycle = [open(__file__)]
+    cycle.append(cycle)
+    return cycle
+
+@pytest.fixture
+def own(): return leaking()
+
+@pytest.fixture(scope="module")
+def shared(): return leaking()
+
+def test_in_its_body(): leaking()
+def test_innocent(): ...
+def test_in_a_fixture(own): ...
+def test_in_a_failure():
+    kept = leaking()
+    assert not kept
+def test_innocent_too(shared): ...
+def test_last(): ...
+"""
+
+
+def test_a_leak_fails_the_test_that_caused_it_and_a_wider_fixtures_leak_fails_the_run(tmp_path: Path) -> None:
+    output = outcome_of(tmp_path, {"test_a.py": LEAKS}, "-n1", "-Werror")
+    assert re.findall(r"ERROR at \w+ of test_(\w+)", output) == ["in_its_body", "in_a_fixture", "in_a_failure"]
+    assert "test process 0 ended with exit code 1" in output
 
 
 SOAK = """
@@ -206,14 +320,29 @@ def test_a_killed_soak_run_has_printed_its_failures_and_can_be_resumed(tmp_path:
     assert "4 passed, 1 deselected" in outcome_of(tmp_path, {}, "--soak", BROKEN="")
 
 
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ("src/raftsched/state/machine.py", "long simulations upgrades faults"),
+        ("src/raftsched/celery/intake.py", "long integrations"),
+        ("src/raftsched/dashboard/api/rights.js", "long dashboard"),
+        ("clients/go/worker.go", "sdks"),
+        ("bench/idle.py", "benchmarks"),
+        ("CHANGELOG.md", "packaging"),
+        (".ci/constraints.txt", " ".join(SUITES)),
+        ("tests/unit/api/test_server.py", ""),
+    ],
+)
+def test_a_changed_path_touches_its_suites(changed: str, expected: str) -> None:
+    assert {suite.name for suite in touched_suites([Path(changed)])} == set(expected.split())
+
+
 TREE = {
     "tests/cluster/conftest.py": "from tests.cluster.harness import Cluster",
     "tests/cluster/harness.py": "import tests.ports",
-    "tests/cluster/test_faults.py": "import raftsched.api.jobs.service",
-    "tests/conformance/test_workers.py": "",
-    "tests/unit/api/jobs/test_create.py": "from tests import ports",
+    "tests/cluster/test_faults.py": "",
+    "tests/unit/api/jobs/test_create.py": "from tests import (\n    other,\n    ports,\n)",
     "tests/unit/api/test_server.py": "",
-    "tests/unit/cli/test_jobs.py": "from raftsched.api.jobs import (\n    messages,\n    service,\n)",
     "tests/unit/test_suite.py": "",
 }
 
@@ -221,29 +350,29 @@ TREE = {
 @pytest.mark.parametrize(
     ("changed", "expected"),
     [
-        ("src/raftsched/api/jobs/service.py", {"unit/api/jobs/test_create.py", "unit/cli/test_jobs.py"}),
-        ("src/raftsched/api/new/service.py", {"unit/api/test_server.py"}),
         ("tests/unit/api/test_server.py", {"unit/api/test_server.py"}),
         ("tests/unit/api/test_deleted.py", set()),
         ("tests/ports.py", {"cluster", "unit/api/jobs/test_create.py"}),
         ("tests/cluster/shim.c", {"cluster/test_faults.py"}),
         ("tests/run", {"unit/test_suite.py"}),
-        ("clients/go/worker.go", {"conformance"}),
         ("CHANGELOG.md", set()),
     ],
 )
-def test_a_changed_path_selects_its_tests(tmp_path: Path, changed: str, expected: set[str]) -> None:
+def test_a_changed_file_of_the_tests_selects_its_users(tmp_path: Path, changed: str, expected: set[str]) -> None:
     write(tmp_path, TREE)
-    assert affected_tests(tmp_path, [Path(changed)]) == {Path("tests", name) for name in expected}
+    assert changed_tests(tmp_path, [Path(changed)]) == {Path("tests", name) for name in expected}
 
 
-def test_changes_come_from_git_and_other_tests_are_not_even_imported(tmp_path: Path) -> None:
+@pytest.mark.suite("long")
+def test_changes_come_from_git_and_add_their_suites_and_tests_to_the_short_suite(tmp_path: Path) -> None:
     git = [require_program("git"), "-c", "user.name=Ann", "-c", "user.email=ann@example.com", "-c", "commit.gpgsign=no"]
-    write(tmp_path, {"tests/a/test_edited.py": "", "tests/a/test_same.py": "1 / 0", "old": "text"})
+    write(tmp_path, {**SUITE_TREE, "old": "text"})
     for command in ("init", "add .", "commit -m first", "mv old new", "commit -m second"):
         subprocess.run([*git, *command.split()], cwd=tmp_path, check=True)
     assert changed_paths(tmp_path, "HEAD~") == {Path("old"), Path("new")}
     with pytest.raises(pytest.UsageError, match="since nowhere"):
         changed_paths(tmp_path, "nowhere")
-    files = dict.fromkeys(("tests/a/test_edited.py", "tests/b/test_untracked.py"), "def test_it(): ...")
-    assert "2 passed in" in outcome_of(tmp_path, files, "--changed")
+    files = {"src/raftsched/dashboard/new.js": "", "tests/sim/test_untracked.py": "def test_new(): ..."}
+    output = outcome_of(tmp_path, files, "--changed", "-rp")
+    assert passed_in(output) == {"unit", "scenario", "slow", "page", "new"}
+    assert suites_not_run(output) == set(SUITES) - {"short", "long", "dashboard"}

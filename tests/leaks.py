@@ -1,0 +1,56 @@
+"""A pytest plugin that finalizes each test's garbage in its teardown, so that a leak fails the test that caused it.
+
+An unclosed file, socket, process or event loop warns when it is finalized, and warnings are errors. If the resource is
+part of a reference cycle, that would otherwise happen in whichever later test triggers a collection.
+
+A scan of all objects takes 0.2 s. So the objects that outlive collection, or a test, are frozen, and the next scan
+visits only the next test's objects. If a frozen object leaks, such as a wider fixture's, the end of the run reports it.
+"""
+
+import gc
+import sys
+from collections.abc import Generator
+
+import pytest
+from _pytest.unraisableexception import collect_unraisable
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # Hypothesis looks for the owner of its own generator with `gc.get_referrers`, which cannot see frozen objects.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        # Nodes run with this threshold too.
+        gc.set_threshold(20_000)
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    yield
+    # pytest would keep the fixtures' values, and the frames of a failed test, until the next test.
+    getattr(item, "funcargs", {}).clear()
+    for name in ("last_type", "last_value", "last_traceback", "last_exc"):
+        vars(sys).pop(name, None)
+    gc.collect()
+    gc.freeze()
+    collect_unraisable(item.config)
+
+
+def report_remaining_leaks(config: pytest.Config) -> None:
+    """Raises the warnings of the frozen objects that have become garbage. A process calls this after its last test."""
+    gc.unfreeze()
+    gc.collect()
+    collect_unraisable(config)
+
+
+def pytest_sessionfinish() -> None:
+    """In a serial run, pytest itself collects the garbage at the end."""
+    gc.unfreeze()
