@@ -4,11 +4,14 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import lmdb
 import psutil
 
-from tests.cluster.harness import Cluster
+# bench.instructions imports this file beside another commit's source, which the harness may not fit.
+if TYPE_CHECKING:
+    from tests.cluster.harness import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +66,7 @@ def bytes_on_disk(environment: Path) -> int:
     return sum(path.stat().st_blocks * 512 for path in environment.iterdir() if path.is_file())
 
 
-def take_snapshot(cluster: Cluster) -> Snapshot:
+def take_snapshot(cluster: "Cluster") -> Snapshot:
     """Reads the counters of all live processes. The file sizes are those of the node with the lowest id."""
     alive = {process.name: process for process in cluster.processes if process.alive}
     commits = {}
