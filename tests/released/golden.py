@@ -41,6 +41,10 @@ class Log:
     # The tables that had rows at any of the digests' indexes, or at the end.
     tables: list[str] = field(default_factory=list)
 
+    @property
+    def is_simulation(self) -> bool:
+        return self.name.startswith("tests/sim/")
+
     def line(self) -> str:
         return json.dumps(vars(self) | {"entries": [base64.b16encode(entry).decode() for entry in self.entries]}) + "\n"
 

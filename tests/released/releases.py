@@ -23,6 +23,8 @@ from tests.released.golden import Log
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
+# For each release, the positions in golden.jsonl.xz of the logs that CI replays.
+COVERING = HERE / "covering.json"
 
 
 @dataclass(frozen=True)
@@ -115,19 +117,28 @@ RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbe
 FIRST, SECOND, THIRD, FOURTH, PREVIOUS = *RELEASES[:4], RELEASES[-1]
 
 
-@cache
-def default_logs(release: Released) -> list[Log]:
+def scenario_logs(release: Released) -> dict[int, Log]:
     """Returns the logs of simulations and of fuzzing, the first log of each scenario, and those with a further table.
 
-    In the previous release, whose level shares the most code with the open level, a scenario is a test case at one
-    level, apart from the numbers in its name: seeds, sizes and examples. In an older release, it is a test function.
+    The keys are positions in the release's file. In the previous release, whose level shares the most code with the
+    open level, a scenario is a test case at one level, apart from the numbers in its name: seeds, sizes and examples.
+    In an older release, it is a test function.
     """
-    logs, seen = [], set()
-    for log in release.golden_logs():
+    logs, seen = {}, set()
+    for position, log in enumerate(release.golden_logs()):
         function = re.split(r"[\[ ]", log.name)[0]
         case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release == PREVIOUS else ()
         used = {(function, case, name) for name in log.tables}
-        if used - seen or re.search("^tests/sim/|no_command_stops", function):
-            logs.append(log)
+        if used - seen or log.is_simulation or "no_command_stops" in function:
+            logs[position] = log
         seen |= used
     return logs
+
+
+@cache
+def covering_logs(release: Released) -> list[Log]:
+    """Returns the logs that covering.py has chosen."""
+    positions = json.loads(COVERING.read_text()).get(str(release))
+    assert positions, f"no golden logs of {release} are chosen; run python -m tests.released.covering"
+    lines = release.unpacked("golden.jsonl").splitlines()
+    return [Log.of_line(lines[position].decode()) for position in positions]
