@@ -586,7 +586,7 @@ class RunnerPool:
     def _continue_in_thread(self, runner: Runner, returned: object) -> Call | None:
         """The fast path for consecutive handlers in threads, which avoids resuming the runner's task between them.
 
-        Without it, empty handlers run about a quarter slower (`python -m bench.shapes threads`).
+        Without it, empty handlers run about a quarter slower.
 
         It runs on the event loop with the value that a handler returned. If that handler was not stopped and has no
         output or progress to send, and the next execution also runs in a thread, it normally buffers the success and
