@@ -7,10 +7,10 @@ import random
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from unittest import mock
 
@@ -331,7 +331,8 @@ class Simulation:
 
     # --- the main loop ----------------------------------------------------------------------------------------------
 
-    def run(self) -> Outcome:
+    def run(self, is_enough: "Callable[[Simulation], object] | None" = None) -> Outcome:
+        """`is_enough` ends the faults and the clients' calls before `fault_s`, as soon as it is true after an event."""
         # Garbage is collected explicitly between events, which is deterministic and cheaper than automatic collection.
         gc.disable()
         if self._corrections:
@@ -351,8 +352,10 @@ class Simulation:
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
+        done = (lambda: bool(is_enough(self))) if is_enough else None
         while self.timeline.now_us < end_us:
-            self.timeline.run_until(min(end_us, self.timeline.now_us + CHECK_EVERY_US))
+            if self.timeline.run_until(min(end_us, self.timeline.now_us + CHECK_EVERY_US), done):
+                end_us = self.timeline.now_us
             self._check_periodically()
             if self.settings.has_alerts:
                 self._alert_rules.change_some()
@@ -520,7 +523,19 @@ class Simulation:
 # --- running seeds --------------------------------------------------------------------------------------------------
 
 
-def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = None) -> Outcome:
+def has_counted(*calls: str) -> Callable[[Simulation], bool]:
+    """Returns a condition for `is_enough`: that the ledger has counted each of these calls."""
+    wanted = set(calls)
+    return lambda simulation: wanted <= simulation.ledger.calls.keys()
+
+
+def simulate(
+    seed: int,
+    *,
+    fault_s: float = 240.0,
+    settings: Settings | None = None,
+    is_enough: Callable[[Simulation], object] | None = None,
+) -> Outcome:
     """Runs one seed in a temporary directory. A Violation includes the trace and the command that reproduces it."""
     directory = Path(tempfile.mkdtemp(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None))
     simulation = Simulation(seed, directory, settings or Settings.drawn(seed, fault_s=fault_s))
@@ -540,7 +555,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             slow_trees() if has_slow_trees else nullcontext(),
             mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):
-            return simulation.run()
+            return simulation.run(is_enough)
     except Violation as error:
         at = simulation.timeline.now_s
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
@@ -560,6 +575,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             shutil.rmtree(directory, ignore_errors=True)
 
 
+@cache
 def commit() -> str:
     """Returns the abbreviated commit of this working copy."""
     if shutil.which("git") is None:

@@ -1,5 +1,7 @@
 """The simulator's checks of bulk actions and of the audit trail pass, and detect mutants."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftsched.dispatch import bulk_loop
@@ -14,7 +16,9 @@ BUSY = Settings(
 
 
 def test_bulk_actions_end_despite_crashes() -> None:
-    assert "'bulk actions'" in simulate(1, settings=BUSY).summary
+    summary = simulate(1, settings=replace(BUSY, fault_s=10.0)).summary
+    assert "'bulk actions'" in summary
+    assert "faults {}" not in summary
 
 
 def test_an_action_that_passes_over_its_items_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,6 +27,7 @@ def test_an_action_that_passes_over_its_items_is_noticed(monkeypatch: pytest.Mon
         simulate(1, settings=BUSY)
 
 
+@pytest.mark.suite("short")
 def test_a_change_without_a_record_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "apply_recorded", lambda _command, apply, context, operation: apply(context, operation))
     with pytest.raises(Violation, match="audit record"):

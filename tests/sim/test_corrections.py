@@ -10,7 +10,6 @@ from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import HOUR_MS, YEAR_MS
 from tests.sim.simulation import Settings, Simulation, simulate
 from tests.sim.world.timeline import SECOND_US
-from tests.soak import seeds
 
 
 @pytest.fixture
@@ -29,6 +28,7 @@ def wait(simulation: Simulation, seconds: int) -> None:
     simulation.timeline.run_until(simulation.timeline.now_us + seconds * SECOND_US)
 
 
+@pytest.mark.suite("short")
 @pytest.mark.parametrize(
     ("offsets_ms", "rewinds", "alarm"),
     [
@@ -50,6 +50,7 @@ def test_the_replicated_clock_follows_a_large_and_plausible_step_of_a_majority(
         assert alarm in "\n".join(node.live.engine.view().clock.alarms)
 
 
+@pytest.mark.suite("short")
 def test_no_request_is_dated_by_the_old_time_even_if_all_nodes_restart(ahead: Simulation) -> None:
     for node in ahead.nodes:
         node.clock.offset_ms = 0
@@ -63,7 +64,10 @@ def test_no_request_is_dated_by_the_old_time_even_if_all_nodes_restart(ahead: Si
     assert {node.live.wall_ms() for node in ahead.nodes} == {ahead.timeline.true_ms}
 
 
-@pytest.mark.parametrize("seed", seeds(1, 4, first=1))
-def test_jobs_continue_after_a_correction_amid_other_faults(seed: int) -> None:
-    settings = replace(Settings.drawn(seed, fault_s=40, corrected=True), ahead_ms=HOUR_MS)
+@pytest.mark.parametrize(
+    ("seed", "nodes"),
+    [(1, 3), *(pytest.param(*case, marks=pytest.mark.soak) for case in ((1, 5), (2, 3), (3, 5), (4, 5)))],
+)
+def test_jobs_continue_after_a_correction_amid_other_faults(seed: int, nodes: int) -> None:
+    settings = replace(Settings.drawn(seed, fault_s=40, corrected=True), nodes=nodes, ahead_ms=HOUR_MS)
     assert not simulate(seed, settings=settings).summary.startswith("0 rewinds")

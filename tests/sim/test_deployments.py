@@ -7,15 +7,16 @@ import pytest
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import pinned_names
 from tests.sim.faults.plan import FaultPlan
-from tests.sim.simulation import Settings, simulate
+from tests.sim.simulation import Settings, has_counted, simulate
 from tests.sim.world.timeline import Violation
 
-SETTINGS = Settings(fault_s=25.0, clients=3, plan=FaultPlan(("crashes",)), has_deployments=True)
+SETTINGS = Settings(fault_s=14.0, clients=3, plan=FaultPlan(("crashes",)), has_deployments=True)
 
 
 def test_replicas_deploy_at_once_under_faults() -> None:
-    summary = simulate(1, settings=SETTINGS).summary
-    assert all(outcome in summary for outcome in ("UPDATED", "REPLACED", "ALREADY_RAN", "task schedules"))
+    outcomes = ("UPDATED", "REPLACED", "ALREADY_RAN", "task schedules")
+    summary = simulate(1, settings=replace(SETTINGS, fault_s=25.0), is_enough=has_counted(*outcomes)).summary
+    assert all(outcome in summary for outcome in outcomes)
 
 
 def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

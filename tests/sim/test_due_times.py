@@ -12,6 +12,8 @@ from tests.sim.checks.due_times import DueTimes
 from tests.sim.world.timeline import Violation
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
 
+pytestmark = pytest.mark.suite("short")
+
 SCHEDULED_MS = START_MS + 10 * MINUTE_MS
 WINDOW_MS = 5_000
 

@@ -14,6 +14,8 @@ from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US
 
+pytestmark = pytest.mark.suite("short")
+
 
 class NewCluster:
     """Three nodes that have not started. `levels` has the level after each applied entry."""

@@ -38,6 +38,7 @@ def test_only_the_cost_of_commands_causes_that_collapse(tmp_path: Path) -> None:
         assert run_fleet(1, tmp_path, replace(FLEET, cpu_slowdown=0)).cpu_fraction == 0
 
 
+@pytest.mark.suite("short")
 def test_a_lease_that_reaches_the_wrong_worker_is_noticed(tmp_path: Path) -> None:
     with round_mutants.swaps_the_shares(), pytest.raises(Violation, match="belongs to another session"):
         run_fleet(1, tmp_path, creates=1)

@@ -15,7 +15,7 @@ CASES = [
     (scenarios.shares, 32, "unfair shares"),
     pytest.param(scenarios.contended_limit, 9, "unfair shares", marks=pytest.mark.soak),
     (scenarios.short_behind_long, 10, "long wait"),
-    (scenarios.burst, 11, "uneven placement"),
+    pytest.param(scenarios.burst, 11, "uneven placement", marks=pytest.mark.suite("short")),
     pytest.param(scenarios.broken_worker, 12, "dead letters", marks=pytest.mark.soak),
     pytest.param(scenarios.vanishing_worker, 21, "lost attempts", marks=pytest.mark.soak),
     (scenarios.slow_service, 22, "exceeded limit"),
@@ -36,6 +36,7 @@ def test_a_seed_always_runs_alike() -> None:
     assert first == second
 
 
+@pytest.mark.suite("short")
 def test_fair_slots_follow_the_tiers_and_pass_on_what_a_cap_leaves() -> None:
     low, light, heavy = Workload(1), Workload(1, priority=5), Workload(1, priority=5, tenant="t1")
     capped = Workload(1, queue="b")

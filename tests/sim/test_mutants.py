@@ -15,8 +15,7 @@ from tests.sim.world.timeline import Violation
 # Most mutants are detected by their first seed. Those that need a rare coincidence get this many seeds.
 MOST_SEEDS = 12
 ALL_MUTANTS = [*GENERAL_MUTANTS, *RAFT_MUTANTS, *SCHEDULE_MUTANTS]
-# All mutants together take minutes. The default run has the Raft mutants and every fourth other one. The rest are soak
-# tests.
+# All mutants together take minutes. CI has the Raft mutants and every fourth other one, and the soak the rest.
 DEFAULT_MUTANTS = [*GENERAL_MUTANTS[::4], *RAFT_MUTANTS, *SCHEDULE_MUTANTS[::4]]
 
 
@@ -38,6 +37,7 @@ def test_a_mutant_is_detected(mutant: Mutant) -> None:
     pytest.fail(f"not noticed in {MOST_SEEDS} seeds; other violations: {others}")
 
 
+@pytest.mark.suite("short")
 @pytest.mark.parametrize("mutant", ALL_MUTANTS, ids=lambda mutant: mutant.name)
 def test_the_code_that_a_mutant_patches_exists(mutant: Mutant) -> None:
     """Patching raises AttributeError if the target was renamed."""
@@ -45,6 +45,7 @@ def test_the_code_that_a_mutant_patches_exists(mutant: Mutant) -> None:
         pass
 
 
+@pytest.mark.suite("short")
 def test_every_guard_has_a_mutant_and_is_documented() -> None:
     names = {name for name, _ in inspect.getmembers(guards, inspect.isfunction)}
     assert {mutant.name for mutant in GUARD_MUTANTS} == names

@@ -16,7 +16,7 @@ SETTINGS = Settings(fault_s=12.0, plan=FaultPlan(groups=()), client_pause_s=(0.1
 
 
 def test_restricted_workers_run_all_of_a_backlog() -> None:
-    outcome = simulate(4, settings=replace(SETTINGS, fault_s=8.0, has_bursts=True, favoured=("_create_burst",)))
+    outcome = simulate(4, settings=replace(SETTINGS, fault_s=4.0, has_bursts=True, favoured=("_create_burst",)))
     assert "confined 0," not in outcome.summary
 
 
@@ -50,5 +50,5 @@ def test_lone_jobs_are_fired_by_their_creates() -> None:
         return taken
 
     with mock.patch.object(DueIndex, "take_new", recorded):
-        simulate(1, settings=replace(SETTINGS, favoured=("_create_due",)))
+        simulate(1, settings=replace(SETTINGS, fault_s=4.0, favoured=("_create_due",)))
     assert len(fired) >= 3

@@ -12,6 +12,8 @@ from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Connection, Network
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
+pytestmark = pytest.mark.suite("short")
+
 
 @pytest.fixture
 def timeline() -> Timeline:

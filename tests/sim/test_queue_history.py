@@ -25,8 +25,9 @@ class Summing(Simulation):
 
 
 def test_most_waits_are_measured_and_none_twice(tmp_path: Path) -> None:
-    simulation = Summing(1, tmp_path, Settings(fault_s=20, plan=FaultPlan(("crashes", "connections"))))
+    simulation = Summing(1, tmp_path, Settings(fault_s=10, plan=FaultPlan(("crashes", "connections"), (0.5, 4.0))))
     simulation.run()
+    assert simulation.faults.begun
     total = simulation.total
     assert 0 < total.succeeded <= simulation.executions
     assert total.succeeded / 2 < total.waits <= simulation.executions

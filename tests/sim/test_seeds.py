@@ -17,15 +17,19 @@ from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
-from tests.sim.simulation import ROOT, Outcome, Settings, simulate
+from tests.sim.simulation import ROOT, Outcome, Settings, has_counted, simulate
 
 # The simulated seconds with faults. The final drain takes additional time.
 FAULT_S = 45.0
 
 
-# The other default seeds have all faults and features of seed 4. Seed 6 has blocks, which have a shorter test.
+# The seeds of CI have all faults and features of seed 4. Seed 6 has blocks, which have a shorter test.
 @pytest.mark.parametrize(
-    "seed", [1, 2, 3, 5, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (4, 7, 8, 9, 10))]
+    "seed",
+    [
+        *(pytest.param(seed, marks=pytest.mark.suite("short")) for seed in (1, 2, 3, 5)),
+        *(pytest.param(seed, marks=pytest.mark.soak) for seed in (4, 7, 8, 9, 10)),
+    ],
 )
 def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
     simulate(seed, fault_s=FAULT_S)
@@ -33,7 +37,7 @@ def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
 
 def test_a_cluster_keeps_its_promises_without_faults() -> None:
     settings = Settings(fault_s=20.0, plan=FaultPlan(groups=()), bad_workers=0, has_rare_calls=True)
-    outcome = simulate(1, settings=settings)
+    outcome = simulate(1, settings=settings, is_enough=has_counted("put keys read", "written keys read"))
     assert "'put keys read'" in outcome.summary
     assert "'written keys read'" in outcome.summary
     assert "1 elections" in outcome.summary
@@ -42,14 +46,14 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
 
 def test_workers_say_goodbye_with_and_without_unreported_attempts() -> None:
     settings = Settings(fault_s=25.0, plan=FaultPlan(("worker_drain",), every_s=(0.2, 0.8)), favoured=("_create_due",))
-    summary = simulate(1, settings=settings).summary
+    summary = simulate(1, settings=settings, is_enough=has_counted("goodbyes", "early goodbyes")).summary
     assert "'goodbyes'" in summary
     assert "'early goodbyes'" in summary
 
 
 def test_other_jobs_fire_ahead_of_a_tenants_backlog() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(("crashes",)), has_bursts=True, favoured=("_create_burst",))
-    assert _count("ahead", simulate(4, settings=settings)) > 0
+    assert _count("ahead", simulate(4, settings=settings, is_enough=lambda run: run.witness.counts.ahead)) > 0
     # Without bursts, and with the production thresholds, nothing is fired ahead.
     assert _count("ahead", simulate(4, settings=replace(settings, has_bursts=False))) == 0
 
@@ -75,7 +79,7 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
     # Seed 2 usually reaches all four by itself.
     for seed in (2, 1, 3, 4, 5):
-        simulate(seed, settings=settings)
+        simulate(seed, settings=settings, is_enough=lambda run: not missed and run.faults.begun)
         if not missed:
             break
     assert not missed

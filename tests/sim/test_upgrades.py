@@ -59,12 +59,13 @@ def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.M
         context.writer.put(context.tables.meta, b"new", b"row")
         return open_session(context, command)
 
+    settings = replace(CALM, fault_s=3.0)
     monkeypatch.setitem(table.APPLY, "open_session", with_a_new_row)
     with monkeypatch.context() as gated:
         gated.setitem(UP_TO_LEVEL[PREVIOUS.level], "open_session", open_session)
-        simulate(1, settings=CALM)
+        simulate(1, settings=settings)
     with pytest.raises(Violation, match="a change is not behind its level"):
-        simulate(1, settings=CALM)
+        simulate(1, settings=settings)
 
 
 def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

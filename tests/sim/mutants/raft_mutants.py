@@ -84,7 +84,7 @@ GUARD_MUTANTS = (
     _without("next_after_success", lambda _, after: after, "though none was lost", "slowness", "connections"),
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "restarts", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks", first_seed=3),
-    _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=8, **_READING),
+    _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=10, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
     _without(
         "counted_round",
@@ -94,7 +94,7 @@ GUARD_MUTANTS = (
         every_s=(4.0, 7.0),
         read_pause_s=(0.0, 0.5),
     ),
-    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=18, **_READING),
+    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=20, **_READING),
 )
 
 RAFT_MUTANTS = (

@@ -19,8 +19,10 @@ class SimClock:
         return self._timeline.true_ms + self.offset_ms
 
     def monotonic(self) -> float:
-        now_s = self._timeline.now_s if self._frozen_at_s is None else self._frozen_at_s
-        return max(now_s - self._missed_s + 1_000.0, self._computed_s)
+        # Nothing in a simulation is called more often, so this avoids the calls of `now_s` and `max`.
+        now_s = self._timeline.now_us / SECOND_US if self._frozen_at_s is None else self._frozen_at_s
+        now_s = now_s - self._missed_s + 1_000.0
+        return now_s if now_s > self._computed_s else self._computed_s
 
     def run_ahead(self, by_us: int) -> None:
         """Advances the monotonic clock within an event. The clock then stands still until the timeline catches up."""
