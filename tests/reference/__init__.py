@@ -16,7 +16,7 @@ To add a feature:
 
 1. Write its behaviour, as the manual states it, in model.py or a module that extends it.
 2. Draw a new setting in specs.py. Give a new call a function in operations.py, which covers all ways to address its
-   jobs, and a row in `OPERATIONS`.
+   jobs, and a row in `OPERATIONS`. List it in test_seeds.py, for a seed that draws it.
 3. Name the feature in `_CHANCES` (trial.py), so that some seeds run without it.
 4. Put a check that the comparison cannot make into rules.py, and the condition for a new reason of `why` in advice.py.
 """

@@ -1,6 +1,5 @@
 """The product agrees with its reference model for a few seeds, and a mutant is detected and reported."""
 
-from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
@@ -15,44 +14,64 @@ from tests.reference import trial
 from tests.reference.operations import OPERATIONS
 from tests.sim.mutants import job_key_mutants, tree_mutants
 
-# Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
-# Seed 10 pauses a backfill, and closes a job's next tick. In seed 68, steps overlap that share only a job name.
-# In seed 71, retention keeps a declared job that can never run. Only seed 4 draws `adopt`.
-SEEDS = (4, 10, 17, 18, 22, 68, 71)
-# In seed 1052, one command line cancels a parent and its child.
-TREE_SEEDS = (1052,)
-# In seed 2010, `why` must not advise a bulk replay that a job key would refuse in part.
-# Seed 2116 cancels by key.
-KEY_SEEDS = (2010, 2116)
-# Between them, these seeds give bulk actions each of the filters `text`, `payload_contains` and `key`.
-SEARCH_SEEDS = (3003, 3006)
-# In seed 4037, a handler is paced, and an open breaker spares a probe.
-OUTAGE_SEEDS = (4037,)
-# Seed 5013 has jobs that start at most once, and its bulk replay crosses the ids that restores have skipped.
-AT_MOST_ONCE_SEEDS = (5013,)
-# In seed 6007, fair shares would reorder the jobs that have `fifo`.
-FIFO_SEEDS = (6007,)
+# The seeds of CI, each with operations that it must draw. Every operation is listed for some seed.
+SEEDS = {
+    4: "adopt backfill_job change_workflow create_workflow deploy remove_history trigger_job",
+    # It pauses a backfill, and closes a job's next tick.
+    10: "change_calendar",
+    # It replays with and without progress.
+    18: "",
+    # An execution is released, fails, and still gets its retry.
+    22: "",
+    # Steps overlap that share only a job name.
+    68: "",
+    # Retention keeps a declared job that can never run.
+    71: "",
+    # One command line cancels a parent and its child.
+    1052: "change_executions change_jobs change_with_bad_filter create_job finish update_job wait work work_as_parent",
+    # `why` must not advise a bulk replay that a job key would refuse in part.
+    2010: "misuse_key",
+    2116: "cancel_by_key create_backlog misuse_tree repeat_request send send_signal",
+    # Between them, these two give bulk actions each of the filters `text`, `payload_contains` and `key`.
+    3003: "",
+    3006: "",
+    # A handler is paced, and an open breaker spares a probe.
+    4037: "search switch_breaker switch_service",
+    # It has jobs that start at most once, and its bulk replay crosses the ids that restores have skipped.
+    5013: "",
+    # Fair shares would reorder the jobs that have `fifo`.
+    6007: "",
+}
+# Between them, these have workflows, calendars, deployments, trees, job keys, searches, outages and `fifo`.
+SHORT_SEEDS = (10, 1052, 2116, 4037, 6007)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
+FIRST_OUTAGE_MUTANT_SEED = 4_037
 
 
-def test_the_rules_hold_while_every_operation_is_drawn() -> None:
-    made: Counter[str] = Counter()
-    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS, *SEARCH_SEEDS, *OUTAGE_SEEDS, *AT_MOST_ONCE_SEEDS, *FIFO_SEEDS):
-        outcome = trial.run(seed)
-        assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
-        made += outcome.made
-    assert set(made) == {operation.__name__ for operation in OPERATIONS}
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=pytest.mark.suite("short") if seed in SHORT_SEEDS else ()) for seed in SEEDS]
+)
+def test_the_rules_hold_and_a_seed_draws_its_operations(seed: int) -> None:
+    outcome = trial.run(seed)
+    assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
+    assert set(SEEDS[seed].split()) <= set(outcome.made)
+
+
+@pytest.mark.suite("short")
+def test_every_operation_must_be_drawn_by_some_seed() -> None:
+    assert {name for names in SEEDS.values() for name in names.split()} == {one.__name__ for one in OPERATIONS}
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003])
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 17, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003])
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))
 
 
+@pytest.mark.suite("short")
 def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
     fault = next(fault for seed in range(FIRST_MUTANT_SEED, 100) if (fault := trial.run(seed).faults.get(6)))
@@ -97,12 +116,12 @@ def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextMa
 @pytest.mark.soak
 def test_a_probe_that_costs_an_attempt_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failing_handlers, "MAX_SPARING_MS", 0)
-    assert any(17 in trial.run(seed).faults for seed in range(OUTAGE_SEEDS[0], 4_100))
+    assert any(17 in trial.run(seed).faults for seed in range(FIRST_OUTAGE_MUTANT_SEED, 4_100))
 
 
 def test_leaks_in_the_store_and_in_memory_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(removal, "_remove_prefixed", lambda *_: None)
     monkeypatch.setattr(Queues, "forget", lambda *_: None)
-    text = trial.run(1).faults[11].text
+    text = trial.run(1, range(24)).faults[11].text
     assert "'payloads'" in text
     assert "'Queues._rates'" in text
