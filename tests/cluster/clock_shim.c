@@ -18,25 +18,26 @@
 // No machine has this uptime. A larger deadline is therefore on the real-time clock, and a smaller on the monotonic.
 enum { LONGEST_UPTIME_S = 1000000000 };
 
-static const int64_t no_offset = 0;
-static volatile const int64_t *offset_s = &no_offset;
-
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
-__attribute__((constructor)) static void open_offset(void) {
-    const char *path = getenv("RAFTSCHED_TEST_CLOCK");
-    int file = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
-    if (file < 0) abort();
-    void *shared = mmap(NULL, sizeof no_offset, PROT_READ, MAP_SHARED, file, 0);
-    if (shared == MAP_FAILED) abort();
-    offset_s = shared;
+// The file is opened on first use, because a fork server (forks.py) has no offset, and each of its forks has its own.
+static int64_t offset_s(void) {
+    static volatile const int64_t *shared;
+    if (shared == NULL) {
+        const char *path = getenv("RAFTSCHED_TEST_CLOCK");
+        if (path == NULL) return 0;
+        void *mapped = mmap(NULL, sizeof *shared, PROT_READ, MAP_SHARED, open(path, O_RDONLY | O_CLOEXEC), 0);
+        if (mapped == MAP_FAILED) abort();
+        shared = mapped;
+    }
+    return *shared;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     static int (*real)(clockid_t, struct timespec *);
     if (real == NULL) real = REAL(clock_gettime);
     int result = real(clock, now);
-    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) now->tv_sec += *offset_s;
+    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) now->tv_sec += offset_s();
     return result;
 }
 
@@ -58,7 +59,7 @@ time_t time(time_t *result) {
 
 static struct timespec for_kernel(const struct timespec *deadline) {
     struct timespec result = *deadline;
-    if (result.tv_sec > LONGEST_UPTIME_S) result.tv_sec -= *offset_s;
+    if (result.tv_sec > LONGEST_UPTIME_S) result.tv_sec -= offset_s();
     return result;
 }
 

@@ -8,6 +8,7 @@ import random
 import signal
 import socket
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -68,6 +69,21 @@ def _is_free(port: int) -> bool:
         except OSError:
             return False
         return True
+
+
+def forked_output(*command: object) -> str:
+    """Runs a command that `can_fork` accepts, and returns its stdout. Raises AssertionError if it fails."""
+    words = list(map(str, command))
+    with tempfile.NamedTemporaryFile("r") as stdout, tempfile.NamedTemporaryFile("r") as stderr:
+        fork = Fork("", words, ROOT, dict(os.environ), (os.devnull, stdout.name, stderr.name))
+        try:
+            until(lambda: fork.poll() is not None, f"{words} has ended", every_s=0.02)
+        finally:
+            if fork.poll() is None:
+                os.killpg(fork.pid, signal.SIGKILL)
+        printed = stdout.read()
+        assert fork.returncode == 0, f"{' '.join(words)}\n{printed}{stderr.read()}"
+    return printed
 
 
 class Process:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from raftsched.client import SyncClient
 from tests.cluster.harness import Cluster
+from tests.cluster.processes import forked_output
 from tests.waiting import DEADLINE_S, until
 
 SCRIPT = r"""
@@ -25,7 +26,7 @@ def test_a_run_is_followed_through_its_retry_from_another_node(tmp_path: Path) -
             return [sys.executable, "-m", "raftsched.cli.main", *arguments, f"--node={cluster.addresses[node]}"]
 
         def printed(*arguments: str) -> str:
-            return subprocess.check_output(command(*arguments), text=True, timeout=DEADLINE_S)
+            return forked_output(*command(*arguments))
 
         with SyncClient([cluster.addresses[2]]) as client:
             until(lambda: (status := client.status()).level == status.highest_level)

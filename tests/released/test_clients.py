@@ -29,6 +29,7 @@ from raftsched.client.transport.target import Target
 from raftsched.model.levels import HIGHEST
 from raftsched.v1 import job_pb2
 from tests.cluster.commands import command
+from tests.cluster.processes import forked_output
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FIRST, FOURTH, PREVIOUS, RELEASES, Released
@@ -233,9 +234,8 @@ async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedClus
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedCluster, release: Released) -> None:
     def old_command(*arguments: object) -> dict:
-        return json.loads(
-            release.run("-m", "raftsched.cli.main", "--json", *arguments, f"--node={cluster.addresses[1]}")
-        )
+        program = release.python, "-m", "raftsched.cli.main"
+        return json.loads(forked_output(*program, "--json", *arguments, f"--node={cluster.addresses[1]}"))
 
     cluster.start_all(NEW)
     cluster.wait_level(HIGHEST)

@@ -20,7 +20,7 @@ from raftsched.store.environment import Store
 from raftsched.store.formats import format_of_level
 from raftsched.store.meta import meta_keys
 from tests.cluster.ledger import recorded_job, timestamp
-from tests.cluster.processes import Process, now_ms
+from tests.cluster.processes import Process, forked_output, now_ms
 from tests.released.load import Load
 from tests.released.mixed import NEW, MixedCluster, each_release
 from tests.released.releases import FIRST, PREVIOUS, THIRD, Released
@@ -233,11 +233,11 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
     for text in (VERSION, str(PREVIOUS), f"{BEFORE} of {HIGHEST}", "upgrade blocked"):
         assert text in shown
     # The old command line reads the new alarm, and restores a backup that a new node made at the old level.
-    old_command = ("-m", "raftsched.cli.main")
-    assert expected in PREVIOUS.run(*old_command, "--json", "cluster", "status", "--node", cluster.addresses[1])
+    old_command = (old, "-m", "raftsched.cli.main")
+    assert expected in forked_output(*old_command, "--json", "cluster", "status", "--node", cluster.addresses[1])
     backup = tmp_path / "backup"
-    PREVIOUS.run(*old_command, "cluster", "backup", backup, "--node", cluster.addresses[1])
-    PREVIOUS.run(*old_command, "restore", backup, "--data", tmp_path / "restored", "--id=1", "--cluster-id=other")
+    forked_output(*old_command, "cluster", "backup", backup, "--node", cluster.addresses[1])
+    forked_output(*old_command, "restore", backup, "--data", tmp_path / "restored", "--id=1", "--cluster-id=other")
     with SyncClient([cluster.addresses[1]]) as client:
         assert [node.version for node in client.status().nodes] == [VERSION, VERSION, str(PREVIOUS)]
 
