@@ -4,9 +4,10 @@ import time
 
 import pytest
 
+from raftsched.v1 import worker_pb2
 from tests.conformance.rules import rule
 from tests.conformance.worker_cluster import SLOTS, StartCluster, WorkerCluster
-from tests.unit.client.scripted_cluster import Entry
+from tests.unit.client.scripted_cluster import Connection, Entry
 
 # Longer than any test. With this interval, only messages that do not wait for the pace arrive.
 HOUR_MS = 3_600_000
@@ -164,11 +165,27 @@ async def test_a_node_without_a_quorum_is_not_the_home_until_it_renews_again(sta
 
 @rule("W46", "W25")
 async def test_a_cluster_that_is_slow_everywhere_causes_no_reconnects(start_cluster: StartCluster) -> None:
+    """Each heartbeat is renewed only after two later ones. With timers, a stall could reorder the renewals."""
     async with start_cluster(3, heartbeat_ms=600) as cluster:
+        streams, renewed = cluster.connections, 0
         for node in cluster.nodes:
-            node.interval_ms, node.confirms_after_s, node.renews_after_s = 50, 0.8, 0.8
-        await cluster.succeed_once(cluster.offer("echo"))
-        await cluster.heartbeats(8)
+            node.interval_ms, node.confirms_after_s, node.renewing = 50, 0.8, False
+            node.received.clear()
+
+        def waiting() -> dict[int, Connection]:
+            sent = ((one.sequence, stream) for stream in streams for one in stream.node.messages("heartbeat"))
+            return {sequence: stream for sequence, stream in sent if sequence > renewed}
+
+        entries = cluster.offer("echo")
+        for _ in range(8):
+            await cluster.until(lambda: len(waiting()) > 2)
+            # Afterwards the worker has read the last renewal, and the nodes have read all earlier heartbeats.
+            for stream in streams:
+                await cluster.round_trip(stream)
+            renewed = min(by_sequence := waiting())
+            by_sequence[renewed].send(renewed=worker_pb2.Renewed(sequence=renewed))
+        await cluster.succeed_once(entries)
+        await cluster.heartbeats(1)
         assert [node.streams for node in cluster.nodes] == [1, 1, 1]
 
 

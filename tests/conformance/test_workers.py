@@ -135,7 +135,7 @@ async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(s
         cluster.cancel(cancelled)
         await cluster.stopped(cancelled, "CANCELLED")
         cluster.lease_only_at(cluster.nodes[0])
-        [slow] = cluster.offer("hold", bytes(cluster.gate), run_timeout_ms=1_000)
+        slow = await cluster.begin_in_time("hold", bytes(cluster.gate), run_timeout_ms=1_000)
         await cluster.stopped(slow, "RUN_TIMEOUT")
         await cluster.until(lambda: slow.id in cluster.failures() and cluster.held_tokens == [])
         assert set(cluster.failures()) == {cancelled.id, slow.id}
@@ -153,9 +153,8 @@ async def test_a_timed_out_handler_is_held_until_it_has_stopped_and_its_failure_
 ) -> None:
     async with start_cluster() as cluster:
         cluster.nodes[0].without_quorum = True
-        [stuck] = cluster.offer("hang", run_timeout_ms=500)
-        [late] = cluster.offer("linger", bytes(cluster.gate), run_timeout_ms=500)
-        await cluster.until(lambda: cluster.begins(stuck) and cluster.begins(late))
+        stuck = await cluster.begin_in_time("hang", run_timeout_ms=500)
+        late = await cluster.begin_in_time("linger", bytes(cluster.gate), run_timeout_ms=500)
         # A busy worker may have released a lease that it could not start within 50 ms (rule W36).
         earlier = len(cluster.all_messages("release"))
         cluster.lease_only_at(None)

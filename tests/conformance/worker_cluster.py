@@ -30,6 +30,8 @@ class WorkerCluster(ScriptedCluster):
     # The handler `hold` runs until this file exists.
     gate: Path
     _burst_ends_s = 0.0
+    # The executions that `_begin` has replaced by others.
+    _replaced: frozenset[int] = frozenset()
 
     @functools.cached_property
     def claims(self) -> ScriptedClaims:
@@ -66,14 +68,39 @@ class WorkerCluster(ScriptedCluster):
         await self.until(lambda: all(map(self.begins, entries)))
         return entries
 
+    async def begin_in_time(self, handler: str, payload: bytes = b"", *, run_timeout_ms: int) -> Entry:
+        """Offers an execution with a short run timeout, and returns it once its handler has started."""
+        return await self._begin("begin", handler, payload, run_timeout_ms)
+
+    async def _begin(self, word: str, handler: str, payload: bytes, run_timeout_ms: int) -> Entry:
+        """Offers an execution, and returns it once its handler has printed the word.
+
+        If the worker stalls, the run timeout may pass before that. The execution is then replaced by a new one.
+        """
+        [entry] = self.offer(handler, payload, run_timeout_ms=run_timeout_ms)
+
+        def has_printed() -> bool:
+            return f"{word} {entry.id}" in self.program.lines
+
+        def has_timed_out() -> bool:
+            failure = self.failures().get(entry.id)
+            return failure is not None and failure.error_class == "raftsched.RunTimeout" and not failure.still_runs
+
+        await self.until(lambda: has_printed() or has_timed_out())
+        if not has_printed():
+            # The failure may have overtaken the line.
+            await self.round_trip(self.home)
+        if has_printed():
+            return entry
+        self._replaced |= {entry.id}
+        return await self._begin(word, handler, payload, run_timeout_ms)
+
     async def write(
         self, *parts: str, handler: str = "write", waits: bool = False, run_timeout_ms: int = 0, **order: object
     ) -> Entry:
         """Offers an execution that writes output, and returns it once it has written the parts."""
         order = {"parts": parts, "gate": str(self.gate) if waits else "", "last": "", "then": "fail", **order}
-        [entry] = self.offer(handler, json.dumps(order, ensure_ascii=False).encode(), run_timeout_ms=run_timeout_ms)
-        await self.until(lambda: f"wrote {entry.id}" in self.program.lines)
-        return entry
+        return await self._begin("wrote", handler, json.dumps(order, ensure_ascii=False).encode(), run_timeout_ms)
 
     async def read_output(
         self, entry: Entry, *, stream: int = 0, token: int = 0, max_bytes: int = 64 << 10, **request: Any
@@ -172,7 +199,8 @@ class WorkerCluster(ScriptedCluster):
         return self.failures()[entry.id]
 
     def failures(self) -> dict[int, worker_pb2.Failure]:
-        return {failure.execution_id: failure for fail in self.all_messages("fail") for failure in fail.failures}
+        failures = (failure for fail in self.all_messages("fail") for failure in fail.failures)
+        return {failure.execution_id: failure for failure in failures if failure.execution_id not in self._replaced}
 
     def _requeue_unlisted(self, session: int, tokens: list[int]) -> None:
         """Counts a burst of heartbeats as one. They pile up while this process stalls, and predate its next lease."""
