@@ -47,22 +47,22 @@ def single_node(tmp_path: Path) -> Iterator[Cluster]:
 
 
 # With a wider scope, the idle nodes would use CPU time during all later tests of this process.
-@pytest.fixture(scope="package")
-def _package_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+@pytest.fixture(scope="module")
+def _module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with closing(Cluster(tmp_path_factory.mktemp("shared") / "cluster")) as cluster:
         yield cluster.start()
 
 
 @pytest.fixture
-def shared_cluster(_package_cluster: Cluster) -> Iterator[Cluster]:
-    """Three nodes without workers, shared by the tests that inject no faults.
+def shared_cluster(_module_cluster: Cluster) -> Iterator[Cluster]:
+    """Three nodes without workers, shared by the tests of a file that inject no faults.
 
     After each test, all nodes must be alive and have equal digests.
     """
-    yield _package_cluster
-    for node in _package_cluster.nodes.values():
+    yield _module_cluster
+    for node in _module_cluster.nodes.values():
         node.require_alive()
-    _package_cluster.wait_equal_digests()
+    _module_cluster.wait_equal_digests()
 
 
 @pytest.fixture(scope="session")

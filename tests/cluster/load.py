@@ -11,7 +11,7 @@ from tests.waiting import until
 # machine.
 ALLOWANCE_MS = 20_000
 # One-offs come due in groups, because the nodes' CPU time grows with the log entries, and hardly with the jobs in each.
-DUE_EVERY_MS = 200
+DUE_EVERY_MS = 400
 
 
 def start_load(cluster: Cluster, *, seconds: int) -> Ledger:

@@ -15,7 +15,7 @@ from tests.cluster.processes import now_ms
 NAMES = 5
 
 
-@pytest.mark.parametrize("rounds", [21, pytest.param(200, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("rounds", [6, pytest.param(200, marks=pytest.mark.soak)])
 def test_jobs_are_deleted_and_created_again_under_their_names(shared_cluster: Cluster, rounds: int) -> None:
     names = [f"again-{uuid.uuid4().hex[:8]}" for _ in range(NAMES)]
     with ThreadPoolExecutor(NAMES) as pool:

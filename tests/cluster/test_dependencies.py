@@ -7,6 +7,7 @@ import uuid
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
+from tests.cluster.load import DUE_EVERY_MS
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
@@ -30,7 +31,10 @@ def test_a_join_of_500_with_ten_failures_runs_once_though_two_leaders_are_killed
     names = [f"up-{number}" for number in range(UPSTREAMS)]
     failing = set(rng.sample(names, FAILING))
     begin_ms = now_ms() + 500
-    nodes = [node(name, fails=name in failing, run_at_ms=begin_ms + rng.randrange(OVER_MS)) for name in names]
+    nodes = [
+        node(name, fails=name in failing, run_at_ms=begin_ms + rng.randrange(0, OVER_MS, DUE_EVERY_MS))
+        for name in names
+    ]
     join, strict, below = (node(name, depends_on=names) for name in ("join", "strict", "below"))
     join.rule = job_pb2.DEPENDENCY_RULE_ALL_DONE
     below.depends_on[:] = ["strict"]

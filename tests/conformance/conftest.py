@@ -62,13 +62,14 @@ def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
     return connected
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def node(one_node: Cluster) -> str:
     """The address of a cluster of one node."""
     return one_node.addresses[1]
 
 
-@pytest.fixture(scope="session")
+# With a wider scope, the idle node would use CPU time during all later tests of this process.
+@pytest.fixture(scope="package")
 def one_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("conformance") / "cluster", nodes=1, session_ttl_ms=10_000)
     try:

@@ -202,7 +202,7 @@ async def test_a_run_succeeds_once_across_a_network_gap(programs: dict[str, list
                     worker = running([*program, "worker"], [network.address], QUEUE=language)
                     workers.append(await stack.enter_async_context(worker))
                 await eventually(lambda: all(worker.lines for worker in workers), "the handlers begin")
-            await eventually(are_absent, "the sessions expire")
+            await eventually(are_absent, "the sessions expire", every_s=0.2)
             gate.touch()
 
             async with FaultyProxy(node, listen=network.address):

@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing, suppress
+from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
@@ -33,11 +34,11 @@ async def world(node: str) -> AsyncIterator[World]:
         yield World(client, node)
 
 
-@pytest.fixture(scope="session")
-def node_without_journals(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+@pytest.fixture
+def node_without_journals(tmp_path: Path) -> Iterator[str]:
     """A node of 0.4.0, which refuses a request with a field that it does not know."""
     (release,) = (one for one in RELEASES if str(one) == "0.4.0")
-    with closing(MixedCluster(tmp_path_factory.mktemp("released") / "cluster", nodes=1)) as cluster:
+    with closing(MixedCluster(tmp_path / "cluster", nodes=1)) as cluster:
         cluster.start_all(release.python)
         cluster.wait_level(release.level)
         yield cluster.addresses[1]
@@ -117,7 +118,7 @@ async def test_without_a_journal_only_the_calls_of_0_4_0_work(
             assert await flow.notes() == ["a", "b", "card", "go"], "the error was not recorded"
             for handler, action in (("strict", step("a")), ("plain", PATCH), ("plain", wait("go", "stop"))):
                 flow = await world.start(handler, block("try", action, any=True, otherwise=[step("fallback")]))
-                assert "0.5.0" in (await eventually(lambda flow=flow: failure_of(flow), "a failure")).error
+                assert "0.5.0" in (await eventually(lambda flow=flow: failure_of(flow), "a failure", every_s=0.1)).error
                 assert flow.asked == []
 
 
@@ -164,7 +165,7 @@ async def test_old_code_leaves_the_failed_step_of_a_patch_to_new_code(world: Wor
         async def has_run() -> bool:
             return (await flow.execution()).state in ("SNOOZED", "SUCCEEDED")
 
-        await eventually(has_run, "the old code has run")
+        await eventually(has_run, "the old code has run", every_s=0.1)
         # Code from which the patch has been removed again may continue.
         flow.script = [step("new")]
         assert (await flow.notes(), flow.asked) == (["new"], ["new", "new"])
@@ -218,7 +219,7 @@ async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, in
             return "run" in flow.asked and (await flow.execution()).state == "SNOOZED"
 
         flow = await changed("strict", [PATCH, GO], [ask("run"), step("old"), GO])
-        await eventually(has_snoozed, "the older code has left the execution to a newer worker")
+        await eventually(has_snoozed, "the older code has left the execution to a newer worker", every_s=0.1)
         assert "old" not in flow.asked
 
 
@@ -276,7 +277,7 @@ async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: Worl
         async def has_failed() -> bool:
             return "oops FAILED" in await flow.journal()
 
-        await eventually(has_failed, "the error is recorded")
+        await eventually(has_failed, "the error is recorded", every_s=0.1)
         success.set_result("a")
         assert (await flow.notes(), flow.asked[2:]) == (["oops", "a", "b"], ["b", "oops"])
 
@@ -367,7 +368,7 @@ async def test_old_code_adds_nothing_after_a_patch(
         await flow.dead_letter()
         flow.script = [together("common", "old")]
         await flow.replay()
-        await eventually(has_run, "the old code has run")
+        await eventually(has_run, "the old code has run", every_s=0.1)
         assert ((await flow.execution()).state, "old" in flow.asked) == ("SNOOZED", False)
 
 

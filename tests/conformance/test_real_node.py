@@ -22,7 +22,7 @@ ADMIN_TOKEN = "the-admin-token-of-the-tests"
 _numbers = itertools.count()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
     directory = tmp_path_factory.mktemp("guarded")
     place = SecuredCluster([], directory / "certs")

@@ -52,8 +52,11 @@ def test_confirmed_work_survives_and_the_other_jobs_run(
     cluster.wait_serving()
     cluster.wait_level(levels.HIGHEST)
     cluster.start_worker("worker")
+    unfinished = confirmed.jobs.keys() - confirmed.successes.keys()
+    # The worker's log is much cheaper to poll than the list of all jobs.
+    until(lambda: {run.key for run in cluster.runs()} >= unfinished, "the other jobs have run")
     until(lambda: {job.state for job in cluster.api.list_jobs()} == {job_pb2.JOB_STATE_SUCCEEDED}, "all jobs succeed")
-    assert {run.key for run in cluster.runs()} == confirmed.jobs.keys() - confirmed.successes.keys()
+    assert {run.key for run in cluster.runs()} == unfinished
     _require_confirmed(cluster, confirmed)
     cluster.wait_equal_digests()
 

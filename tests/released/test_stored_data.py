@@ -78,7 +78,7 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         async def has_succeeded() -> bool:
             return {node.job.state async for node in client.workflow(workflow)} == {JobState.SUCCEEDED}
 
-        await eventually(has_succeeded, "the stored workflow has succeeded", every_s=0.05)
+        await eventually(has_succeeded, "the stored workflow has succeeded", every_s=0.25)
         if traced := facts["ids"]["jobs"].get("traced"):
             assert stored.TRACE_ID in json.loads(await client.wait_result(traced))["traceparent"]
         if "level 4" in facts["ids"]:

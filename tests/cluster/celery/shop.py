@@ -142,7 +142,7 @@ class Shop:
             jobs = self.client.list(labels={"sender": "celery"}, linearizable=True)
             return not any(job.state in unfinished for job in jobs)
 
-        until(is_idle, "all jobs have ended", deadline_s)
+        until(is_idle, "all jobs have ended", deadline_s, every_s=0.2)
 
     def dead_letters(self) -> dict[str, str]:
         """Returns the error class of each dead letter, by its Celery id."""

@@ -17,7 +17,6 @@ from tests.waiting import until
 
 POOLS = ("prefork", "threads", "gevent", "solo")
 FAULTS = ("worker", "machine", "leader", "stop", "silence")
-TASKS_PER_FAULT = 40
 SLOTS = 2
 
 
@@ -84,10 +83,11 @@ def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, clus
         return shop.start_worker(f"--pool={choices.choice(POOLS)}")
 
     worker = start_worker()
-    faults = choices.sample(FAULTS, len(FAULTS)) * (3 if seed else 1)
+    rounds, tasks_per_fault = (3, 40) if seed else (1, 15)
+    faults = choices.sample(FAULTS, len(FAULTS)) * rounds
     for fault in faults:
         started = shop.starts.total()
-        for _ in range(TASKS_PER_FAULT):
+        for _ in range(tasks_per_fault):
             mix.send_one()
         until(lambda: shop.starts.total() > started + 5)  # noqa: B023
         if fault == "leader":

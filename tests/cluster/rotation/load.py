@@ -11,9 +11,9 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import HANDLER
 from tests.waiting import until
 
-_INTERVAL_S = 0.2
+_INTERVAL_S = 0.4
 # Jobs take longer than the interval, so that every change of credentials meets running jobs.
-_JOB_MS = 250
+_JOB_MS = 500
 
 
 class Load:

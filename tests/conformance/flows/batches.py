@@ -52,7 +52,7 @@ class Batch:
             return not busy
 
         try:
-            await eventually(is_quiet, "the trials have ended or are interrupted", deadline_s=180, every_s=0.1)
+            await eventually(is_quiet, "the trials have ended or are interrupted", deadline_s=180, every_s=0.25)
         except DeadlinePassed as error:
             error.add_note(self.report())
             raise

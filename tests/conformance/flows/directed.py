@@ -54,7 +54,7 @@ class Flow:
             execution = await self.execution()
             return execution if execution and execution.waiting and execution.waiting.signal == signal else None
 
-        return await eventually(waiting, f"a wait for {signal or 'children'}", every_s=0.05)
+        return await eventually(waiting, f"a wait for {signal or 'children'}", every_s=0.1)
 
     async def signal(self, name: str) -> None:
         await self.client.signal(self.job_id, name, name)

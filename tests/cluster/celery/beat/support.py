@@ -67,7 +67,7 @@ def ticks(shop: Shop, entry: str) -> list[Execution]:
 
 def settled_ticks(shop: Shop, entry: str, at_least: int) -> list[Execution]:
     """Waits for ticks, pauses the schedule, and returns all its ticks once they have succeeded."""
-    until(lambda: len(ticks(shop, entry)) >= at_least, f"{entry} has ticked {at_least} times")
+    until(lambda: len(ticks(shop, entry)) >= at_least, f"{entry} has ticked {at_least} times", every_s=0.3)
     shop.client.pause(f"beat:shop:{entry}")
     until(lambda: {one.state for one in ticks(shop, entry)} == {ExecutionState.SUCCEEDED}, "every tick has succeeded")
     return ticks(shop, entry)

@@ -28,7 +28,12 @@ def turns(shop: Shop, entry: str = "often") -> list[int]:
 
 def wait_sending(shop: Shop, beat: Process) -> None:
     before = len(sent(shop, "often"))
-    until(lambda: beat.require_alive() or senders(shop, "often")[before:][-2:] == [beat.pid] * 2, f"{beat.name} sends")
+
+    def is_sending() -> bool:
+        beat.require_alive()
+        return senders(shop, "often")[before:][-2:] == [beat.pid] * 2
+
+    until(is_sending, f"{beat.name} sends", every_s=0.3)
 
 
 def lease_states(shop: Shop) -> set[JobState]:
