@@ -23,6 +23,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
+from tests.soak import seeds
 from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support import key_writes
 from tests.unit.state.support.job_keys import send_command
@@ -103,7 +104,7 @@ def any_command(rng: random.Random, leased: Leased, level: int) -> Command:
 
 
 @pytest.mark.parametrize("level", [2, 3, 4, 5])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1, 3))
 def test_merged_commands_have_the_results_of_single_ones(tmp_path: Path, seed: int, level: int) -> None:
     rng, singly, merging = random.Random(seed), Node(tmp_path / "a", level=level), Node(tmp_path / "b", level=level)
     with closing(singly.machine), closing(merging.machine):

@@ -51,3 +51,6 @@ def run_until(engine: Engine, condition: Callable[[], bool]) -> None:
     while not condition():
         assert time.monotonic() < deadline_s
         engine.poll()
+        if not engine.replica.is_leader:
+            # An election waits for a timeout on the real clock.
+            time.sleep(0.005)

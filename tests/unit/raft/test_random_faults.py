@@ -20,8 +20,14 @@ FAULTS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("faults", FAULTS)
-@pytest.mark.parametrize(("nodes", "seed"), [(3, 0), (5, 0), pytest.param(3, 1, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("nodes", "seed", "faults"),
+    [
+        *((3, 0, faults) for faults in FAULTS),
+        *(pytest.param(5, 0, faults, marks=() if faults == "everything" else pytest.mark.soak) for faults in FAULTS),
+        *(pytest.param(3, 1, faults, marks=pytest.mark.soak) for faults in FAULTS),
+    ],
+)
 def test_raft_keeps_its_promises_under_random_faults(tmp_path: Path, nodes: int, seed: int, faults: str) -> None:
     cluster = SimCluster(
         tmp_path, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000

@@ -146,7 +146,7 @@ def digest_after_random_changes(store: Store, seed: int, *, restarts: bool) -> b
     return both.writer.take_digest(keys.pack_id(both.writer.written_rows))
 
 
-@pytest.mark.parametrize("seed", seeds(4, 40))
+@pytest.mark.parametrize("seed", seeds(2, 40))
 def test_random_changes_match_a_set_of_keys_whenever_a_replica_restarts(tmp_path: Path, seed: int) -> None:
     with open_store(tmp_path / "steady") as steady, open_store(tmp_path / "restarted") as restarted:
         expected = digest_after_random_changes(steady, seed, restarts=False)

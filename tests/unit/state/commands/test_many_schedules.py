@@ -159,8 +159,10 @@ def enumerated(schedule: CronSchedule, after_ms: int, until_ms: int, zones: Zone
     return list(takewhile(lambda tick_ms: tick_ms <= until_ms, ticks_ms))
 
 
-def test_a_new_tz_database_neither_loses_nor_doubles_a_tick(big_node: Node) -> None:
-    node, wanted, jobs = big_node, schedules(), 500
+@pytest.mark.parametrize("jobs", [100, pytest.param(500, marks=pytest.mark.soak)])
+def test_a_new_tz_database_neither_loses_nor_doubles_a_tick(big_node: Node, jobs: int) -> None:
+    node, wanted = big_node, schedules()
+    assert jobs >= 2 * len(wanted)
     start = SPRING - timedelta(hours=3)
     node.now_ms = start_ms = int(start.timestamp() * 1000)
     create(node, wanted, jobs)

@@ -53,7 +53,7 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
     return blocks
 
 
-@pytest.mark.parametrize("seed", seeds(2, 6))
+@pytest.mark.parametrize("seed", seeds(1, 6))
 def test_fast_paths_and_the_order_of_ids_do_not_change_what_is_leased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

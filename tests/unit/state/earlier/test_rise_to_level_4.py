@@ -103,7 +103,9 @@ def history(node: Node, seed: int, rises_at: int) -> list[object]:
     return [*seen, events(node)]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize(
+    "seed", [seed if seed in (0, 3, 6) else pytest.param(seed, marks=pytest.mark.soak) for seed in range(8)]
+)
 def test_every_kind_of_report_has_the_outcome_that_it_has_at_level_3(tmp_path: Path, seed: int) -> None:
     staying, rising = Node(tmp_path / "staying", level=levels.LEVEL_3), Node(tmp_path / "rising", level=levels.LEVEL_3)
     with closing(staying.machine), closing(rising.machine):

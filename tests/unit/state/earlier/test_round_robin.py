@@ -167,7 +167,7 @@ def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: li
             put_weight(node, "b", 3)
             for priority in (9, 4, 0):
                 for tenant in ("a", "b"):
-                    node.create(400, priority=priority, tenant=tenant)
+                    node.create(sum(limits) + 1, priority=priority, tenant=tenant)
             node.fire(10_000)
             session = node.open_session()
             blocks = [node.lease(session, part) for part in parts]

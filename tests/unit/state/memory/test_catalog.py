@@ -16,6 +16,7 @@ from raftsched.store import arrays, keys
 from raftsched.store.content import content_hash
 from raftsched.store.jobs import profile_rows
 from raftsched.v1 import worker_pb2
+from tests.soak import seeds
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.machines import Node, profile
 
@@ -89,7 +90,7 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
         node.machine.close()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1, 3))
 def test_profiles_survive_an_upgrade_sweeps_and_restarts(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
 from raftsched.state.results import Done
+from tests.soak import seeds
 from tests.unit.state.support.job_keys import send
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, cancel_command, create_command, replayed
 
@@ -37,7 +38,7 @@ def test_a_small_replacement_of_a_large_payload_goes_to_any_worker(node: Node) -
     assert node.lease(session).jobs == (job,)
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(one, marks=pytest.mark.soak) for one in range(3, 40))])
+@pytest.mark.parametrize("seed", seeds(1, 39, first=1))
 def test_any_mix_of_sizes_and_workers_runs_each_job(node: Node, tmp_path: Path, seed: int) -> None:
     rng, earlier, accepting = random.Random(seed), node.open_session(), open_accepting(node)
     waiting: dict[int, bytes] = {}

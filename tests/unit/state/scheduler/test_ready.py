@@ -17,6 +17,7 @@ from raftsched.state.scheduler import blocks, candidates, ring, tenant_queues
 from raftsched.store import arrays, keys, rows
 from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY
 from raftsched.v1 import limit_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import LEASED, PENDING, QUEUE, Node, replayed
 from tests.unit.state.support.workers import crash_with_all, open_with, settings_of
 
@@ -129,7 +130,7 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "MOST_REWRITTEN", 1)
 
 
-SEEDS = [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 25))]
+SEEDS = seeds(1, 25)
 
 
 @pytest.mark.usefixtures("small_bounds")

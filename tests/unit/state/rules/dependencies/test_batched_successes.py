@@ -76,7 +76,9 @@ def history(node: Node, seed: int) -> list[object]:
     return seen
 
 
-@pytest.mark.parametrize(("seed", "most_kept"), [(0, 1_000), (1, 1_000), (2, 1_000), (4, 1)])
+@pytest.mark.parametrize(
+    ("seed", "most_kept"), [(0, 1_000), (4, 1), *(pytest.param(seed, 1_000, marks=pytest.mark.soak) for seed in (1, 2))]
+)
 def test_blocks_start_the_runs_that_single_successes_do(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, most_kept: int
 ) -> None:

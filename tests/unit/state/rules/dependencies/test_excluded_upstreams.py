@@ -15,7 +15,7 @@ from tests.unit.state.support.machines import MINUTE_MS, Node
 from tests.unit.state.support.series import ALLOW, pause, resume
 
 
-@pytest.mark.parametrize("seed", seeds(4, 8))
+@pytest.mark.parametrize("seed", seeds(2, 8))
 def test_no_instance_waits_once_all_roots_have_run_or_skipped(node: Node, seed: int) -> None:
     rng, world = random.Random(seed), Graph(node)
     upstreams = [[] if at < 3 else rng.sample(range(at), rng.randrange(1, 4)) for at in range(10)]

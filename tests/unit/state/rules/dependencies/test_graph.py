@@ -273,8 +273,13 @@ def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytes
     world.node.check()
 
 
-def test_a_failure_goes_down_a_chain_of_10_000_in_bounded_steps(world: Graph) -> None:
-    jobs = world.create([[], *([number] for number in range(9_999))])
+@pytest.mark.parametrize("length", [1_500, pytest.param(10_000, marks=pytest.mark.soak)])
+def test_a_failure_goes_down_a_long_chain_in_bounded_steps(
+    world: Graph, monkeypatch: pytest.MonkeyPatch, length: int
+) -> None:
+    """Both chains are longer than Python's recursion limit."""
+    monkeypatch.setattr(work_queue, "MAX_UNITS", length // 10)
+    jobs = world.create([[], *([number] for number in range(length - 1))])
     world.finish(jobs[0], fail=True)
     written = []
     while world.work():

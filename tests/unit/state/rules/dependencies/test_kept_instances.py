@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state.rules.dependencies import kept_instances
+from raftsched.state.rules.dependencies import instances, kept_instances, work_queue
 from raftsched.store import rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.graphs import ALL_DONE, ALL_SUCCESS, ANY_SUCCESS, UPSTREAM_FAILED, Graph
@@ -116,13 +116,15 @@ def test_a_tick_that_finishes_after_later_ones_were_dropped_is_recorded(
     assert world.times(below) == minutes[2:]
 
 
-def test_a_resume_starts_many_instances_in_bounded_steps(world: Graph) -> None:
+def test_a_resume_starts_many_instances_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(instances, "INSTANCES_AT_ONCE", 20)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 100)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     pause(world, below)
-    minutes = [tick(world, ticks) for _ in range(450)]
+    minutes = [tick(world, ticks) for _ in range(45)]
     world.node.do(command_pb2.ResumeJob(job=below))
-    assert 0 < world.fired(below) <= 200
+    assert 0 < world.fired(below) <= 20
     assert world.drain() >= 2
     assert world.times(below) == minutes
 

@@ -4,6 +4,7 @@ import random
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -11,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.store import id_columns, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.soak import examples
+from tests.unit.state.support.examples import few_examples
 from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, PENDING, SUCCEEDED, Node
 
@@ -81,7 +82,7 @@ def random_graph(rng: random.Random, count: int, shape: str) -> tuple[list[list[
     return upstreams, rules
 
 
-@settings(max_examples=examples(12), deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=few_examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(2, 60), shape=st.sampled_from(["chain", "diamonds", "any"]))
 def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> None:
     rng = random.Random(seed)
@@ -144,16 +145,18 @@ def _act(rng: random.Random, world: Graph, model: Model, jobs: list[int]) -> Non
             model.ended.pop(number, None)
 
 
-def test_10_000_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [2_500, pytest.param(10_000, marks=pytest.mark.soak)])
+def test_thousands_of_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path, count: int) -> None:
     rng = random.Random(7)
     upstreams = [
         rng.sample(range(max(0, number - 300), number), min(number, rng.choice((1, 2, 2, 5, 8)))) if number % 50 else []
-        for number in range(10_000)
+        for number in range(count)
     ]
     # In the middle of the graph are a fan-in of 500 and a fan-out of 500.
-    upstreams[5_000] = list(range(4_500, 5_000))
-    for number in range(5_001, 5_501):
-        upstreams[number] = [5_000]
+    middle = count // 2
+    upstreams[middle] = list(range(middle - 500, middle))
+    for number in range(middle + 1, middle + 501):
+        upstreams[number] = [middle]
     world = Graph(Node(tmp_path))
     jobs = world.create(upstreams)
     ended: set[int] = set()
@@ -175,8 +178,8 @@ def test_10_000_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path) -> 
         rounds += 1
     assert ended == set(jobs)
     assert rounds > 20
-    assert world.node.machine.counters.executions == 10_000
-    assert {row.status for row in (world.node.execution(number) for number in range(1, 10_001))} == {SUCCEEDED}
+    assert world.node.machine.counters.executions == count
+    assert {row.status for row in (world.node.execution(number) for number in range(1, count + 1))} == {SUCCEEDED}
 
 
 class TickModel:
@@ -227,7 +230,7 @@ class TickModel:
             self.ended[(number, tick)] = F
 
 
-@settings(max_examples=examples(12), deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=few_examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(4, 14))
 def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed: int, count: int) -> None:
     rng = random.Random(seed)

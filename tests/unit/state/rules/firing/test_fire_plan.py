@@ -69,7 +69,7 @@ def history(node: Node, seed: int) -> list[object]:
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4, levels.HIGHEST])
-@pytest.mark.parametrize("seed", seeds(2, 12))
+@pytest.mark.parametrize("seed", seeds(1, 12))
 def test_any_mix_fires_as_it_does_singly(
     node: Node, node_level: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -36,6 +36,12 @@ def ran(node: Node, job: int) -> list[int]:
     return [(row.scheduled_for_ms - START_MS) // MINUTE_MS for row in reversed(node.executions_of(job))]
 
 
+def last_ran(node: Node, job: int) -> int | None:
+    """Returns the minute of the job's newest execution, without reading the others."""
+    newest = node.job(job).last_execution
+    return (node.execution(newest).scheduled_for_ms - START_MS) // MINUTE_MS if newest else None
+
+
 def skips(node: Node, job: int) -> list[tuple[int, int, int, int]]:
     """Returns the skipped ranges as (first minute, last minute, count, reason)."""
     return [
@@ -270,11 +276,11 @@ def test_a_paused_job_that_catches_up_with_all_finds_its_ticks(node: Node) -> No
         fire_all(node)
         node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(last), ticks_ms=minutely(100, first=last + 1)))
     node.do(command_pb2.ResumeJob(job=job))
-    while ran(node, job)[-1:] != [495]:
+    while last_ran(node, job) != 495:
         node.fire()
     assert (ran(node, job), skips(node, job)) == (list(range(1, 496)), [])
     node.now_ms = minute(596)
-    while ran(node, job)[-1] != 596:
+    while last_ran(node, job) != 596:
         node.fire()
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(600), ticks_ms=minutely(100, first=601)))
     assert keys.unpack_tick(node.table("ticks")[0][0])[1] > minute(500), "they are not needed any more"

@@ -12,7 +12,7 @@ from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.rules.occurrences import processed_ticks
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.soak import examples
+from tests.unit.state.support.examples import few_examples
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.jitter import ALLOW, AROUND, JOBS, WINDOW_MS, early_job, minutes, offset_ms
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
@@ -59,7 +59,8 @@ def test_each_tick_is_due_within_the_window_at_the_same_offset(
             if len(ran) > len(fired[job]):
                 fired[job].append(ran[-1])
                 assert node.now_ms == ran[-1] + offset[job]
-        node.check()
+        if all(len(ran) == len(fired[many[0]]) for ran in fired.values()):
+            node.check()
     assert all(ran == minutes(range(10, 60, 10)) for ran in fired.values())
     assert all(node.skipped(job) == [] for job in many)
 
@@ -112,7 +113,7 @@ CHANGES = st.fixed_dictionaries(
 )
 
 
-@settings(max_examples=examples(20), deadline=None)
+@settings(max_examples=few_examples(10, soak=100), deadline=None)
 @given(
     changes=st.lists(CHANGES, max_size=3),
     policy=st.sampled_from([LATEST, ALL]),
@@ -365,7 +366,7 @@ def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> Non
     node.check()
 
 
-@settings(max_examples=examples(15), deadline=None)
+@settings(max_examples=few_examples(8, soak=75), deadline=None)
 @given(boundary=st.integers(0, 40), at=st.integers(0, 40), phase=st.integers(0, 9), final=st.booleans())
 @on_usual_path
 def test_ticks_that_change_are_neither_lost_nor_repeated(

@@ -407,9 +407,11 @@ def many(tmp_path: Path) -> Iterator[Node]:
     made.machine.close()
 
 
-@pytest.mark.parametrize("total", [12_000, pytest.param(50_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("total", [2_500, pytest.param(50_000, marks=pytest.mark.soak)])
 def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, total: int) -> None:
     node, batch = many, total // 5
+    # A retention pass takes several steps.
+    limit = min(2 * batch, 5_000)
     session = node.open_session(ttl_ms=LONG_MS)
     for _ in range(total // batch):
         node.create(batch, due_ms=START_MS, max_attempts=1)
@@ -421,7 +423,7 @@ def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: No
         done += len(leased.executions)
     node.machine.commit()
     later(node, YEAR_MS)
-    assert node.reclaim_all(limit=5_000, **AGE, executions=1) == 0
+    assert node.reclaim_all(limit=limit, **AGE, executions=1) == 0
     assert node.machine.counters.dead_letters == total
     node.machine.commit()
     with node.store.read() as view:
@@ -439,7 +441,7 @@ def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: No
     assert succeeded == total
     # Replayed dead letters are deleted, and finally their jobs too.
     later(node, YEAR_MS)
-    node.reclaim_all(limit=5_000, **AGE)
+    node.reclaim_all(limit=limit, **AGE)
     assert (node.table("executions"), node.table("jobs")) == ([], [])
 
 
