@@ -25,9 +25,17 @@ from tests.unit.state.support.machines import (
 )
 
 BLOCK = 500
+SMALL_BUDGET, SMALL_BLOCK = 300, 50
 # A command may exceed its budget by one item. The largest item is a whole lease block, at three rows per execution.
-MAX_ROWS = row_budget.MAX_ROWS + 3 * BLOCK + 10
-LEASED_COUNT = 5_000
+SMALL_MAX_ROWS = SMALL_BUDGET + 3 * SMALL_BLOCK + 10
+LEASED_COUNT = 500
+
+
+@pytest.fixture
+def small_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shrinks the row budget of a command, which is the default argument of `Budget`."""
+    assert row_budget.Budget.__init__.__defaults__ == (row_budget.MAX_ROWS,)
+    monkeypatch.setattr(row_budget.Budget.__init__, "__defaults__", (SMALL_BUDGET,))
 
 
 def lease_many(
@@ -37,7 +45,7 @@ def lease_many(
     node.create(count, due_ms=node.now_ms, **settings)
     while getattr(node.fire(), "more", False):
         pass
-    return session, [node.lease(session, BLOCK) for _ in range(0, count, BLOCK)]
+    return session, [node.lease(session, SMALL_BLOCK) for _ in range(0, count, SMALL_BLOCK)]
 
 
 def rows_written(node: Node, operation: Any) -> int:
@@ -58,12 +66,13 @@ def statuses(node: Node, blocks: list[Leased]) -> Counter[int]:
     return Counter(node.state_of(number) for block in blocks for number in block.executions)
 
 
+@pytest.mark.usefixtures("small_budget")
 def test_a_session_with_very_many_leases_expires_over_several_ticks(node: Node) -> None:
     session, blocks = lease_many(node)
     node.advance(10_000)
     written = ticks_until_quiet(node)
     assert len(written) > 1
-    assert max(written) < MAX_ROWS
+    assert max(written) < SMALL_MAX_ROWS
     assert session not in node.machine.sessions
     assert node.effects.sessions_ended == [session]
     assert statuses(node, blocks) == {PENDING: LEASED_COUNT}
@@ -71,6 +80,7 @@ def test_a_session_with_very_many_leases_expires_over_several_ticks(node: Node) 
     node.check()
 
 
+@pytest.mark.usefixtures("small_budget")
 def test_a_session_renewed_while_it_expires_keeps_its_other_leases_and_is_notified_of_lost_ones(node: Node) -> None:
     session, blocks = lease_many(node)
     node.advance(10_000)
@@ -82,20 +92,22 @@ def test_a_session_renewed_while_it_expires_keeps_its_other_leases_and_is_notifi
     node.check()
     node.renew(session, *[block.token for block in kept])
     assert ticks_until_quiet(node) == []
-    assert statuses(node, kept) == {LEASED: BLOCK * len(kept)}
+    assert statuses(node, kept) == {LEASED: SMALL_BLOCK * len(kept)}
     assert node.ack(kept[0].token, kept[0].executions) == []
     assert node.ack(blocks[0].token, blocks[0].executions) == list(blocks[0].executions)
 
 
+@pytest.mark.usefixtures("small_budget")
 def test_closing_a_session_with_very_many_leases_is_finished_by_tick(node: Node) -> None:
     session, blocks = lease_many(node, ttl_ms=3_600_000)
-    assert rows_written(node, command_pb2.CloseSession(session=session)) < MAX_ROWS
+    assert rows_written(node, command_pb2.CloseSession(session=session)) < SMALL_MAX_ROWS
     node.check()
-    assert max(ticks_until_quiet(node)) < MAX_ROWS
+    assert max(ticks_until_quiet(node)) < SMALL_MAX_ROWS
     assert session not in node.machine.sessions
     assert statuses(node, blocks) == {PENDING: LEASED_COUNT}
 
 
+@pytest.mark.usefixtures("small_budget")
 def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node) -> None:
     session, blocks = lease_many(node, ttl_ms=3_600_000)
     node.advance(6_000)
@@ -105,16 +117,17 @@ def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node)
         renew.sessions.add(session=session)
         written.append(rows_written(node, renew))
     assert len(written) > 1
-    assert max(written) < MAX_ROWS
+    assert max(written) < SMALL_MAX_ROWS
 
 
+@pytest.mark.usefixtures("small_budget")
 def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
     _, blocks = lease_many(node, 2 * LEASED_COUNT, ttl_ms=3_600_000, run_timeout_ms=1_000)
     node.advance(1_000 + REPORT_GRACE_MS)
     node.confirm_running()
     written = ticks_until_quiet(node)
     assert len(written) > 2
-    assert max(written) < MAX_ROWS
+    assert max(written) < SMALL_MAX_ROWS
     assert statuses(node, blocks) == {FAILED: 2 * LEASED_COUNT}
     node.check()
 

@@ -13,6 +13,7 @@ from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected, Result
 from raftsched.store import keys
+from tests.soak import seeds
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import START_MS, Node, create_command
 
@@ -74,7 +75,7 @@ def visible(node: Node) -> list[object]:
     return found
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(2, 5))
 def test_requests_together_have_the_effects_of_requests_alone(tmp_path: Path, seed: int) -> None:
     rng, alone, together = random.Random(seed), Node(tmp_path / "a"), Node(tmp_path / "b")
     with closing(alone.machine), closing(together.machine):

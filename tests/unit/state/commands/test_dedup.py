@@ -197,7 +197,10 @@ def comparable(result: Result) -> object:
     return (result.error.reason, result.error.field) if isinstance(result, Rejected) else result
 
 
-@pytest.mark.parametrize(("seed", "has_puts"), [(0, False), (1, False), (2, False), (3, True)])
+@pytest.mark.parametrize(
+    ("seed", "has_puts"),
+    [(0, False), (3, True), *(pytest.param(seed, False, marks=pytest.mark.soak) for seed in (1, 2))],
+)
 def test_keys_changed_together_end_as_if_changed_one_by_one(
     node: Node, tmp_path: Path, seed: int, has_puts: bool
 ) -> None:

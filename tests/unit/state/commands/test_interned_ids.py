@@ -107,14 +107,16 @@ def test_late_ticks_do_not_reach_the_next_schedule_with_their_id(node: Node) -> 
     assert len(node.table("ticks")) == 4
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
+@pytest.mark.parametrize(
+    ("seed", "rounds"), [(1, 30), *(pytest.param(seed, 50, marks=pytest.mark.soak) for seed in range(1, 12))]
+)
 def test_no_cache_keeps_the_old_meaning_of_a_reused_id(
-    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, rounds: int
 ) -> None:
     """A replica that restarts after each entry has no caches, and must grant the same leases."""
     monkeypatch.setattr(interned_ids, "ID_SPACE", 16)
     rng, jobs, leases = random.Random(seed), {}, []
-    for number in range(50):
+    for number in range(rounds):
         names = {name: f"{name}-{rng.choice((0, number, number))}" for name in ("queue", "tenant", "handler")}
         names |= {"namespace": f"n{number}", "concurrency_key": f"k{number}"}
         (job,) = node.create(**names, concurrency_limit=1, every_ms=1_000 + number, priority=rng.randrange(3))
@@ -131,6 +133,7 @@ def test_no_cache_keeps_the_old_meaning_of_a_reused_id(
         if len(jobs) > 11:
             delete_and_sweep(node, gone := rng.sample([*jobs], 2))
             jobs = {job: names for job, names in jobs.items() if job not in gone}
+    assert rounds > interned_ids.ID_SPACE, "each round takes a new namespace, so ids were reused"
     node.check()
     replica, results = Node(tmp_path / "replica"), []
     for entry in node.entries[len(replica.entries) :]:

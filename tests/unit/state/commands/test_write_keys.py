@@ -23,6 +23,7 @@ from raftsched.store.executions.dedup_rows import Name
 from raftsched.store.image import backup_of
 from raftsched.v1.dedup_pb2 import KeyAction, KeyValue, KeyWrite
 from tests.bit_flips import flipped_bit
+from tests.soak import seeds
 from tests.unit.state.support import remains
 from tests.unit.state.support.key_writes import LARGE, command, drawn, write
 from tests.unit.state.support.machines import Node
@@ -105,7 +106,7 @@ class Model:
         return [(member, value) for member, (_, value, _) in listed]
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 60))])
+@pytest.mark.parametrize("seed", seeds(1, 60))
 def test_generated_writes_agree_with_the_model(node: Node, tmp_path: Path, seed: int) -> None:
     rng, model, recent = random.Random(seed), Model(), []
     seen: dict[tuple[str, int], bytes] = {}

@@ -17,6 +17,7 @@ from raftsched.state.results import Leased, LimitStored
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring
 from raftsched.v1 import limit_pb2
+from tests.soak import examples
 from tests.unit.state.support.machines import Node, create_command
 from tests.unit.state.support.workers import open_with
 
@@ -158,7 +159,7 @@ def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict
         node.machine.close()
 
 
-@settings(max_examples=15, deadline=None)
+@settings(max_examples=examples(6), deadline=None)
 @given(limits=st.lists(st.integers(1, 25), min_size=1, max_size=12))
 def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: list[int]) -> None:
     def shares(parts: list[int]) -> tuple[Counter[int], Counter[str]]:

@@ -11,6 +11,7 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, SUCCEEDED, Node, minute
 
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
@@ -169,7 +170,7 @@ def test_pages_are_bounded_by_rows_scanned_and_still_end(node: Node, monkeypatch
     assert list(map(summary, old)) == [(0, 1)]
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(2, 5))
 def test_every_occurrence_is_listed_exactly_once_in_any_history(
     node: Node, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

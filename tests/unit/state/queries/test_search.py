@@ -40,27 +40,28 @@ def mixed_minute(node: Node, session: int, rng: random.Random) -> None:
     node.do(command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(odd[6:7])))
 
 
-def test_searches_are_right_while_old_executions_are_indexed_and_removed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("filters", [2, pytest.param(5, marks=pytest.mark.soak)])
+def test_searches_are_right_while_old_executions_are_indexed_and_removed(tmp_path: Path, filters: int) -> None:
     node, rng = Node(tmp_path, level=1), random.Random(1)
     session = node.open_session(ttl_ms=HOUR_MS)
     for _ in range(7):
         mixed_minute(node, session, rng)
     assert node.table("execution_index") == []
-    check_searches(node.machine.view(), rng, 10)
+    check_searches(node.machine.view(), rng, 2 * filters)
     node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
     steps = 0
     while execution_index.unindexed_until(node.machine.view()):
         assert node.machine.next_deadline_ms() == node.now_ms
         mixed_minute(node, session, rng)
-        check_searches(node.machine.view(), rng, 15)
+        check_searches(node.machine.view(), rng, 3 * filters)
         node.tick(limit=1)
         node.machine.commit()
         node.reopen()
         steps += 1
     assert steps == 3
-    check_searches(node.machine.view(), rng, 25)
+    check_searches(node.machine.view(), rng, 5 * filters)
     assert node.reclaim_all(age_ms=3 * MINUTE_MS)
-    check_searches(node.machine.view(), rng, 25)
+    check_searches(node.machine.view(), rng, 5 * filters)
     node.machine.close()
 
 

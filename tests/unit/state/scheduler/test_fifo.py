@@ -8,6 +8,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
+from tests.soak import seeds
 from tests.unit.state.support.limits import put
 from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, Node
 from tests.unit.state.support.slots import Worker, add_backlog
@@ -20,7 +21,7 @@ def add(node: Node, *runs: tuple[str, int], **settings: Any) -> None:
     node.fire(10_000)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", seeds(1, 2))
 def test_leases_of_any_size_take_the_oldest_of_many_handlers(node: Node, seed: int) -> None:
     rng = random.Random(seed)
     runs = [(f"h{rng.randrange(30)}", rng.choice((1, 1, 2, 40, 300))) for _ in range(60)]

@@ -253,13 +253,13 @@ def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
 
 
 def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(work_queue, "MAX_UNITS", 100)
-    top, *below = world.create([[], *([[0]] * 1_500)])
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 20)
+    top, *below = world.create([[], *([[0]] * 300)])
     world.finish(top)
     assert world.work() == 1
     assert world.node.machine.next_deadline_ms() == world.node.now_ms
     counts = [sum(world.state(job) == FIRED for job in below)]
-    assert 0 < counts[0] <= 100
+    assert 0 < counts[0] <= 20
     while world.work():
         if len(counts) % 3 == 0:
             # The rest of the work queue is in the store, so it survives a restart.
@@ -267,8 +267,8 @@ def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytes
             world.node.reopen()
         world.node.tick()
         counts.append(sum(world.state(job) == FIRED for job in below))
-        assert counts[-1] - counts[-2] <= 101
-    assert counts[-1] == 1_500
+        assert counts[-1] - counts[-2] <= 21
+    assert counts[-1] == 300
     assert len(counts) >= 15
     world.node.check()
 

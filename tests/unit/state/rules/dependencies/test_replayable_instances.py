@@ -15,6 +15,7 @@ from raftsched.state.rules.replacement import upstream_successors
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs.dependency_rows import Instance, Kept, Place
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.soak import seeds
 from tests.unit.state.support import retention
 from tests.unit.state.support.graphs import ALL_SUCCESS, NONE_FAILED, Graph
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, Node, replayed
@@ -282,7 +283,7 @@ def _dead_letters(world: Graph, jobs: Sequence[int]) -> list[int]:
     return [one for one in waiting if found[one].job in jobs]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1, 3))
 def test_any_graph_runs_every_tick_that_is_replayed_and_keeps_no_others(world: Graph, seed: int) -> None:
     chance, node = random.Random(seed), world.node
     upstreams = [chance.sample(range(at), chance.randint(at > 1, min(at, 2))) for at in range(6)]

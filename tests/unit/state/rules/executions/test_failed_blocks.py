@@ -95,7 +95,7 @@ def history(node: Node, seed: int, level: int) -> list[object]:
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-@pytest.mark.parametrize("seed", seeds(2, 6))
+@pytest.mark.parametrize("seed", seeds(1, 6))
 def test_blocks_end_as_single_failures_do(node: Node, tmp_path: Path, seed: int) -> None:
     singly = Node(tmp_path / "singly", level=levels.LEVEL_3)
     with closing(singly.machine):

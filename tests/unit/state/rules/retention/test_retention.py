@@ -407,8 +407,8 @@ def many(tmp_path: Path) -> Iterator[Node]:
     made.machine.close()
 
 
-@pytest.mark.parametrize("total", [2_500, pytest.param(50_000, marks=pytest.mark.soak)])
-def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, total: int) -> None:
+@pytest.mark.parametrize("total", [1_100, pytest.param(50_000, marks=pytest.mark.soak)])
+def test_many_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, total: int) -> None:
     node, batch = many, total // 5
     # A retention pass takes several steps.
     limit = min(2 * batch, 5_000)
