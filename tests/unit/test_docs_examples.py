@@ -17,11 +17,11 @@ import pytest
 from click.testing import CliRunner
 
 import raftsched.client
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
+from raftsched.cli.local.processes import Child
 from raftsched.cli.main import main
 from raftsched.client import Calendar, Client, SyncClient, Worker, tracing
-from raftsched.model import levels
+from tests.cluster.harness import Cluster
+from tests.unit.nodes import single_node
 from tests.unit.pages import PAGES, ROOT, code_blocks, relative
 from tests.waiting import DEADLINE_S
 
@@ -50,19 +50,13 @@ COMMANDS = [
 
 
 @pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "examples") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(
-            lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST,
-            2 * DEADLINE_S,
-            "the start of the node",
-        )
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with single_node(tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def cluster(shared_cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalCluster:
+def cluster(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """The cluster, as a reader in an empty directory finds it."""
     monkeypatch.setenv("RAFTSCHED_NODES", shared_cluster.addresses[1])
     monkeypatch.chdir(tmp_path)
@@ -123,12 +117,14 @@ def test_a_program_prints_what_its_last_comment_says(program: Path) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("page", [README, QUICK_START], ids=relative)
-def test_a_first_job_runs(cluster: LocalCluster, page: Path) -> None:
+def test_a_first_job_runs(cluster: Cluster, page: Path) -> None:
     blocks = code_blocks(page, "python")
     Path("mail.py").write_text(blocks[0])
     script = Path("send.py" if blocks[1:] else "mail.py")
     script.write_text(blocks[-1])
-    worker = cluster.start_worker(page.stem, ["mail:app"])
+    # A forked worker would not start in the reader's directory.
+    worker = Child(page.stem, ["worker", "mail:app", "--node", cluster.addresses[1]], Path("worker.log"))
+    worker.start()
     try:
         assert output_of(str(script)) == ["hello, Ada"]
     finally:

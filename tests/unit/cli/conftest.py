@@ -2,19 +2,17 @@
 
 import json
 import logging
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from raftsched.model import levels
-from tests.waiting import DEADLINE_S, until
+from tests.unit.nodes import single_node
+from tests.waiting import until
 
 SHELL_QUEUE = "shell"
 
@@ -55,14 +53,9 @@ class CommandLine:
 
 @pytest.fixture(scope="package")
 def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
-    directory: Path = tmp_path_factory.mktemp("cluster")
-    with LocalCluster(directory, free_ports(1), "cli-tests") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
-        cluster.wait_for(
-            lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, DEADLINE_S, "the highest level"
-        )
-        cluster.start_worker("shell worker", ["--shell", "--queue", SHELL_QUEUE, "--name", "shell"])
+    with single_node(tmp_path_factory.mktemp("cluster")) as cluster:
+        command = [sys.executable, "-m", "raftsched.cli.main", "worker", "--shell", "--queue", SHELL_QUEUE]
+        cluster.start_worker_program("shell", [*command, "--name", "shell", "--node", cluster.addresses[1]])
         yield CommandLine(cluster.addresses[1])
 
 

@@ -5,11 +5,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams, waits
 from tests.unit.client.scripted_jobs import JobsNode
-from tests.waiting import DEADLINE_S
+from tests.unit.nodes import single_node
 
 
 @pytest.fixture(autouse=True)
@@ -23,9 +21,7 @@ def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a real node, which the tests of one module share."""
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "client-tests") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
+    with single_node(tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster.addresses[1]
 
 
