@@ -46,6 +46,10 @@ class WithSqlite(unittest.TestCase):
         metadata.create_all(engine)
         return engine
 
+    def client(self):
+        """Returns the application's client for its present token, and closes it when the test ends."""
+        return self.enterContext(app.client)
+
     def write(self, *specs, request_id=None):
         with self.engine.begin() as connection:
             outbox.add(connection, *specs, request_id=request_id)
@@ -63,7 +67,7 @@ class TestRelay(RelayContract, WithSqlite):
         assert (self.relay().hand_over(), self.schedules()) == (7, {"digest@ada": 2})
 
     def relay(self, **timing):
-        return outbox.relay(self.engine, app.client, **timing)
+        return outbox.relay(self.engine, self.client(), **timing)
 
 
 class TestSessions(WithSqlite):
@@ -77,14 +81,14 @@ class TestSessions(WithSqlite):
             outbox.add(session, ship.prepare(2))
             outbox.add(session)
             session.commit()
-        assert outbox.relay(self.engine, app.client).hand_over() == 1
+        assert outbox.relay(self.engine, self.client()).hand_over() == 1
         assert cluster.sent(ship) == [{"order": 2}]
         assert cluster.jobs()[0].namespace == "shop"
 
     def test_a_running_relay_outlasts_a_database_that_fails(self):
         cluster = self.enterContext(ClusterWithRoles(app))
         metadata.drop_all(self.engine)
-        with self.assertLogs("raftsched") as logs, outbox.relay(self.engine, app.client, poll=0.01).running():
+        with self.assertLogs("raftsched") as logs, outbox.relay(self.engine, self.client(), poll=0.01).running():
             until(lambda: logs.records, "the relay complains")
             metadata.create_all(self.engine)
             self.write(JobSpec("mail"))
@@ -98,7 +102,7 @@ class TestSessions(WithSqlite):
         sql.event.listen(self.engine, "do_connect", mock.Mock(side_effect=[LookupError("starting up"), None]))
         sql.event.listen(self.engine, "before_execute", lambda _, sent, *__: sent.is_delete and stop.set())
         with self.assertLogs("raftsched", "WARNING") as logs:
-            outbox.relay(self.engine, app.client, poll=0.01).run(stop)
+            outbox.relay(self.engine, self.client(), poll=0.01).run(stop)
         assert (len(cluster.jobs()), logs.records[0].exc_info[0]) == (1, LookupError)
 
     def test_a_relay_with_a_workers_token_leaves_the_rows_to_others(self):
