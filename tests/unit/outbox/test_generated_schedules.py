@@ -13,13 +13,14 @@ import sqlalchemy as sql
 from raftsched.client import Worker, current_context
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
+from tests.soak import seeds
 from tests.unit.outbox.contract import EMPTY, later
 
 HOUR = timedelta(hours=1)
 NAMES = "abc"
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 7))])
+@pytest.mark.parametrize("seed", seeds(1, 6, first=1))
 def test_the_runs_are_those_of_the_committed_schedules(seed: int, tmp_path: Path) -> None:
     rng, app, metadata = random.Random(seed), Worker(), sql.MetaData()
     outbox, engine = Outbox(metadata), sql.create_engine(f"sqlite:///{tmp_path}/shop.db")

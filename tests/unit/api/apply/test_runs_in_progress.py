@@ -44,7 +44,7 @@ class Worker:
             self.log.append(("start", handler))
 
 
-@pytest.mark.parametrize("seed", seeds(16, 40))
+@pytest.mark.parametrize("seed", seeds(6, 40))
 async def test_a_replacement_keeps_the_order_of_a_tick(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from raftsched.api import core_gate
 from raftsched.api.server import Service
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
+from tests.soak import seeds
 from tests.unit.api.methods import REQUESTS
 from tests.unit.api.support import Api, refused, running_api
 from tests.waiting import DEADLINE_S, EXPIRING_S
@@ -35,13 +36,14 @@ async def test_undecodable_bytes_are_refused(api: Api, method: str, caplog: pyte
     assert "Traceback" not in caplog.text
 
 
+@pytest.mark.parametrize("seed", seeds(1, 5, first=11))
 async def test_no_request_causes_an_internal_error(
-    api: Api, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    api: Api, seed: int, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rng = random.Random(11)
+    rng = random.Random(seed)
     for method, kind in REQUESTS.items():
         call = api.channel.unary_unary(method)
-        for _ in range(40):
+        for _ in range(12):
             request = strange(kind, rng)
             fields = {field.name for field, _ in request.ListFields()}
             # The node itself ends the wait for a min_index, but only the call's deadline ends a long poll.

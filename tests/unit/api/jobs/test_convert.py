@@ -10,6 +10,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, NotImplementedField, RaftschedError
 from raftsched.model.limits import HOUR_MS, MINUTE_MS, YEAR_MS
 from raftsched.v1 import job_pb2
+from tests.soak import examples
 from tests.unit.api.job_requests import NOW_MS, SOON, create, cron, job, repeated, seconds
 
 
@@ -260,7 +261,7 @@ ANY_SCHEDULE = st.one_of(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(anything=ANY_JOB, schedule=ANY_SCHEDULE)
 def test_whatever_is_sent_yields_a_command_or_a_typed_error_with_a_field(
     anything: job_pb2.Job, schedule: Timestamp | job_pb2.Cron | job_pb2.Interval

@@ -17,6 +17,7 @@ from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.v1.job_pb2 import Job, JobFilter
+from tests.soak import seeds
 from tests.unit.state.support.machines import Node
 from tests.waiting import DEADLINE_S
 
@@ -35,7 +36,7 @@ def current(view: View, job: int, job_row: bytes) -> Job:
     return Job(id=job)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(4, 12))
 async def test_each_match_is_listed_once_and_as_it_is(node: Node, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng, wanted = random.Random(seed), []
     for name in ("SLICE_COST", "READ_AHEAD_COST", "PAGE_MAX_COST"):

@@ -10,6 +10,7 @@ from raftsched.cli.crontab.file import parse_crontab
 from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions
 from raftsched.cli.crontab.plans import ImportPlan, plan_import
 from raftsched.cli.crontab.programs import program_of
+from tests.soak import seeds
 
 OPTIONS = ImportOptions("tab", "db1", "UTC")
 
@@ -126,7 +127,7 @@ class Row:
         return f"{self.minute % 60} {self.minute // 60} * * * {self.command}"
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", seeds(8, 25))
 def test_random_edits_keep_every_job_with_its_line(seed: int) -> None:
     """Each round reorders the lines, moves and changes a variable, and makes one edit of one line."""
     rng = random.Random(seed)

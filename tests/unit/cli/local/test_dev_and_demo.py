@@ -50,20 +50,11 @@ def test_the_demo_requires_an_empty_directory(tmp_path: Path) -> None:
 class Dev:
     """`raftsched dev` in a process of its own."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *options: str) -> None:
         self.output = directory / "dev.out"
         self.port = free_base_port()
-        command = [
-            sys.executable,
-            "-u",
-            "-m",
-            "raftsched.cli.main",
-            "dev",
-            "--data",
-            str(directory / "data"),
-            "--shell",
-        ]
-        command += ["--base-port", str(self.port)]
+        command = [sys.executable, "-u", "-m", "raftsched.cli.main", "dev", "--data", str(directory / "data")]
+        command += ["--base-port", str(self.port), *options]
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=output)
         until(lambda: self.process.poll() is not None or "Ctrl-C stops everything" in self.text, "the cluster is up")
@@ -96,8 +87,9 @@ def used_ports() -> set[int]:
 
 
 @pytest.fixture
-def dev(tmp_path: Path) -> Iterator[Dev]:
-    started = Dev(tmp_path)
+def dev(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Dev]:
+    """Three nodes and a shell worker, unless the test gives other options as a parameter."""
+    started = Dev(tmp_path, *getattr(request, "param", ["--shell"]))
     yield started
     if started.process.poll() is None:
         started.process.send_signal(signal.SIGINT)
@@ -133,14 +125,18 @@ def test_dev_exits_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
 
 
 @pytest.mark.cluster
+@pytest.mark.parametrize("dev", [["--nodes", "1"]], ids=["one node"], indirect=True)
 def test_dev_says_at_once_which_ports_the_cluster_of_a_directory_has(dev: Dev) -> None:
     dev.process.send_signal(signal.SIGINT)
     dev.end()
     data = str(dev.output.parent / "data")
-    for other in (["--base-port", str(free_base_port())], ["--base-port", str(dev.port), "--nodes", "5"]):
+    for other in (
+        ["--base-port", str(free_base_port()), "--nodes", "1"],
+        ["--base-port", str(dev.port), "--nodes", "5"],
+    ):
         result = CliRunner().invoke(main, ["dev", "--data", data, *other])
         assert result.exit_code == 2
-        assert f"--base-port {dev.port} --nodes 3" in result.stderr
+        assert f"--base-port {dev.port} --nodes 1" in result.stderr
 
 
 def test_dev_says_that_a_directory_cannot_be_used(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Thousands of dead letters on a real node: none is dropped, and all are replayed in batches."""
+"""Dead letters on a real node: none is dropped, and all are replayed in batches."""
 
 import asyncio
 from collections.abc import Callable
@@ -17,11 +17,9 @@ from raftsched.client import (
     RetryPolicy,
     Worker,
 )
-from raftsched.client.calls.execution_calls import BATCH_REPLAYS
+from raftsched.client.calls import execution_calls
 from tests.unit.client.scripted_cluster import serving
 from tests.waiting import eventually
-
-MANY = 2 * BATCH_REPLAYS + 500
 
 
 async def status_when(client: Client, question: Callable[[ClusterStatus], bool]) -> ClusterStatus:
@@ -47,7 +45,12 @@ async def test_the_leader_removes_history_past_its_max_age(node: str) -> None:
             await client.get(job.id, linearizable=True)
 
 
-async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent(node: str) -> None:
+@pytest.mark.parametrize("batch", [50, pytest.param(execution_calls.BATCH_REPLAYS, marks=pytest.mark.soak)])
+async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent(
+    node: str, batch: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(execution_calls, "BATCH_REPLAYS", batch)
+    many = 2 * batch + batch // 2
     worker, works = Worker([node]), asyncio.Event()
     done: set[int] = set()
 
@@ -59,15 +62,15 @@ async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent
 
     spec = JobSpec("mail.send", run_at=datetime.now(UTC), retry=RetryPolicy(max_attempts=1))
     async with Client([node]) as client, serving(worker):
-        await client.create_many([spec] * MANY)
-        status = await status_when(client, lambda status: status.dead_letters == MANY)
-        assert status.kept.attempts == MANY
+        await client.create_many([spec] * many)
+        status = await status_when(client, lambda status: status.dead_letters == many)
+        assert status.kept.attempts == many
         assert AlarmKind.DEAD_LETTERS not in {alarm.kind for alarm in status.alarms}
         letters = [letter.execution.id async for letter in client.dead_letters(linearizable=True)]
-        assert len(letters) == MANY
+        assert len(letters) == many
         works.set()
         new = await client.replay(letters)
         assert list(await client.replay(letters)) == list(new)
-        assert len(set(new)) == MANY
+        assert len(set(new)) == many
         await eventually(lambda: done.issuperset(new), every_s=0.05)
         assert [letter async for letter in client.dead_letters(linearizable=True)] == []

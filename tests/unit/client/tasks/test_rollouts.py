@@ -170,7 +170,7 @@ class Model:
                     self.dormant[name] = was
 
 
-@pytest.mark.parametrize("seed", seeds(3, 40))
+@pytest.mark.parametrize("seed", seeds(1, 40))
 async def test_generated_rollouts_follow_the_model_and_run_each_tick_once(fleet: Fleet, seed: int) -> None:
     rng, model, due = random.Random(seed), Model(), list[tuple[str, int]]()
     versions = [{name: rng.choice([1, 2, 3, None]) for name in rng.sample("abcd", 3)} for _ in range(4)]
