@@ -28,6 +28,16 @@ class Printing(Transport):
             print(json.dumps(event))
 
 
+def start_sentry(*integrations: LoggingIntegration) -> None:
+    # Sentry imports every installed framework to integrate with it, which is slow. One setup with that is enough.
+    sentry_sdk.init(
+        "http://key@localhost/1",
+        transport=Printing,
+        integrations=integrations,
+        auto_enabling_integrations="plain" in sys.argv,
+    )
+
+
 def introduce() -> None:
     """Gives Sentry the job's id in every way that an event can carry it, and the worker's token."""
     job = str(current_context().job_id)
@@ -88,7 +98,7 @@ snoozed: list[bool] = []
 
 if __name__ == "__mp_main__" and "errors" in sys.argv:
     # Sentry is active in the handlers' processes in one setup, and only imported in the other.
-    sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=[LoggingIntegration()])
+    start_sentry(LoggingIntegration())
 
 
 async def main() -> None:
@@ -118,6 +128,6 @@ if __name__ == "__main__":
     logging.basicConfig(format="%(levelname)s %(message)s")
     # Before release 3, sentry-sdk sent an event for each ERROR record by default.
     integrations = [LoggingIntegration(event_level=logging.ERROR)] if "errors" in sys.argv else []
-    sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=integrations)
+    start_sentry(*integrations)
     sentry_sdk.set_tag("service", "shop")
     asyncio.run(main())
