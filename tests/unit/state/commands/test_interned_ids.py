@@ -138,8 +138,7 @@ def test_no_cache_keeps_the_old_meaning_of_a_reused_id(
     replica, results = Node(tmp_path / "replica"), []
     for entry in node.entries[len(replica.entries) :]:
         results += [result for _, result in replica.apply(entry).results]
-        replica.machine.commit()
-        replica.reopen()
+        replica.drop_memory()
     replica.machine.close()
     assert replica.machine.digest == node.machine.digest
     assert [one for one in results if isinstance(one, type(leased))] == leases

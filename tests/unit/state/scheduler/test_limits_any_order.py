@@ -185,8 +185,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
     @invariant()
     def replicas_agree_whatever_they_remember(self) -> None:
         for entry in self.node.entries[self.applied :]:
-            self.cold.machine.commit()
-            self.cold.reopen()
+            self.cold.drop_memory()
             self.cold.apply(entry)
         self.applied = len(self.node.entries)
         assert self.cold.machine.digest == self.node.machine.digest

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
+from unittest import mock
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -169,6 +170,12 @@ class Node:
         """Reopens the store as after a crash, losing everything that was not committed."""
         self.machine.close()
         self.open()
+
+    def drop_memory(self) -> None:
+        """Commits, and loads the state from the store again. Unlike `reopen`, skips the check of the file's pages."""
+        self.machine.commit()
+        with mock.patch.object(Store, "_check_structure"):
+            self.reopen()
 
     # --- applying ---
 

@@ -171,7 +171,6 @@ def test_a_replica_that_keeps_restarting_grants_the_same_leases(node: Node, tmp_
     replica = Node(tmp_path / "replica")
     for entry in node.entries[len(replica.entries) :]:
         replica.apply(entry)
-        replica.machine.commit()
-        replica.reopen()
+        replica.drop_memory()
     assert replica.machine.digest == node.machine.digest
     replica.machine.close()
