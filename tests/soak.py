@@ -13,9 +13,12 @@ def seeds(default: int, total: int, *, first: int = 0) -> list[object]:
     return [pytest.param(first + at, marks=pytest.mark.soak if at >= default else ()) for at in range(total)]
 
 
-def examples(default: int) -> int:
-    """Returns `max_examples` for a costly property test. `--soak` runs the property tests too, with more examples."""
-    return 5 * default if _is_soak_run else default
+def examples(default: int, *, soak: int = 0) -> int:
+    """Returns `max_examples` for a costly property test.
+
+    `--soak` runs the property tests too, with `soak` examples, or else five times as many.
+    """
+    return (soak or 5 * default) if _is_soak_run else default
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -37,7 +37,7 @@ _OTHERS = (
         "long",
         "the unit tests that are slow, or need root or another program",
         500,
-        inputs=("src/", "proto/", "docs/", "examples/", "README.md"),
+        inputs=("src/", "proto/", "clients/python/", "docs/", "examples/", "README.md"),
     ),
     Suite(
         "benchmarks",
@@ -92,10 +92,10 @@ _OTHERS = (
         "installations, the lowest versions, the image, the chart, the manual's site and the hosted workflows",
         200,
         tests=(
-            *("tests/artifacts/", "tests/containers/", "tests/unit/test_docs_site.py"),
+            *("tests/artifacts/", "tests/containers/", "tests/unit/test_docs_site.py", "tests/unit/test_package.py"),
             *(f"tests/cluster/test_{name}" for name in ("client_distribution", "install_page", "lowest_versions")),
         ),
-        inputs=(".github/", "clients/python/", "cluster/", "docs/", "*.md", *_package("common/installation.py")),
+        inputs=(".github/", "clients/python/", "cluster/", "docs/", "*.md", *_package("common/installation.py", "__")),
     ),
     Suite(
         "faults",

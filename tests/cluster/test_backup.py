@@ -69,6 +69,7 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
         new.close()
 
 
+@pytest.mark.suite("short")
 def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
     ledger = Ledger(cluster)
     jobs = ledger.batch({f"job {number}": 0 for number in range(20)})

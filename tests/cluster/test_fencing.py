@@ -22,6 +22,7 @@ def streams() -> Iterator[ExitStack]:
         yield stack
 
 
+@pytest.mark.suite("short")
 def test_a_stale_token_is_refused_and_the_worker_is_notified(shared_cluster: Cluster, streams: ExitStack) -> None:
     queue, (job_id,) = queued_jobs(shared_cluster)
     first = streams.enter_context(RawWorker(shared_cluster.node(1)))

@@ -16,6 +16,7 @@ def future_job(handler: str) -> job_pb2.Job:
     return job_pb2.Job(handler=handler, run_at=timestamp(now_ms() + 3_600_000))
 
 
+@pytest.mark.suite("short")
 def test_a_thousand_concurrent_creates_with_one_key_over_all_nodes_make_one_job(shared_cluster: Cluster) -> None:
     handler = f"concurrent-{uuid.uuid4().hex[:8]}"
     request = job_pb2.CreateJobRequest(job=future_job(handler), request_id=uuid.uuid4().hex)

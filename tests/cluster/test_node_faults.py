@@ -101,7 +101,9 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("faults", FAULTS)
+@pytest.mark.parametrize(
+    "faults", [pytest.param(name, marks=pytest.mark.suite("short") if name == "killed" else ()) for name in FAULTS]
+)
 def test_every_job_runs_despite_faults_of_nodes(graceful_cluster: Cluster, faults: str) -> None:
     ledger = start_workers_and_load(graceful_cluster, seconds=3)
     for number, fault in enumerate(FAULTS[faults]):
@@ -158,6 +160,7 @@ def short_log_cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.suite("short")
 @pytest.mark.parametrize("emptied", [False, True], ids=["was away", "lost its disk"])
 def test_a_node_behind_the_start_of_the_log_catches_up_by_snapshot_and_joins_the_quorum(
     short_log_cluster: Cluster, emptied: bool

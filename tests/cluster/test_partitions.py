@@ -22,6 +22,7 @@ def wait_without_quorum(cluster: Cluster, number: int) -> None:
     until(lambda: (status := cluster.status(number)) and not status.has_quorum, f"node {number} reports no quorum")
 
 
+@pytest.mark.suite("short")
 def test_every_job_runs_though_the_leader_is_isolated_again_and_again(linked_cluster: Cluster) -> None:
     cluster = linked_cluster
     ledger = start_workers_and_load(cluster, seconds=10)

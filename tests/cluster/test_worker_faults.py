@@ -34,6 +34,7 @@ def start_long_runs(cluster: Cluster, **behaviour: int | str) -> Ledger:
     return ledger
 
 
+@pytest.mark.suite("short")
 def test_a_killed_workers_executions_run_again_on_another_worker(single_node: Cluster, block_file: Path) -> None:
     doomed = single_node.start_worker("doomed")
     ledger = start_long_runs(single_node, blocked_by=str(block_file))
@@ -52,6 +53,7 @@ def test_a_killed_workers_executions_run_again_on_another_worker(single_node: Cl
         assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 1, "second")
 
 
+@pytest.mark.suite("short")
 def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_do_not_count(
     cluster: Cluster, block_file: Path
 ) -> None:

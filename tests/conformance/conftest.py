@@ -18,7 +18,8 @@ _command = functools.cache(builds.command)
 _interpreter = functools.cache(builds.interpreter)
 
 
-@pytest.fixture(scope="session", params=builds.LANGUAGES)
+# Python needs no build, so its cases are in the short suite. A mark on the test function takes precedence.
+@pytest.fixture(scope="session", params=[pytest.param("python", marks=pytest.mark.suite("short")), *builds.SDKS])
 def language(request: pytest.FixtureRequest) -> str:
     return request.param
 

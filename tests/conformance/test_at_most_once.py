@@ -94,6 +94,7 @@ async def test_a_run_outlasts_an_outage_and_the_rest_of_its_batch_is_handed_back
         assert cluster.sessions == {1}
 
 
+@pytest.mark.suite("sdks")
 @rule("W30", "W53", "W55")
 async def test_each_run_is_stopped_at_its_own_grace_time_or_run_timeout(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=1_500) as cluster:
@@ -156,6 +157,7 @@ async def test_an_unreported_outcome_keeps_no_worker_from_a_restored_cluster(
         await cluster.until(lambda: cluster.sessions)
 
 
+@pytest.mark.suite("sdks")
 @rule("W53")
 async def test_a_stopping_worker_waits_out_an_outage_to_report(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=1_000) as cluster:

@@ -74,6 +74,7 @@ async def answer_together(flow: Flow, **answers: str) -> None:
         flow.open[question].set_result(answer)
 
 
+@pytest.mark.suite("sdks")
 @rule("J1", "J3", "J5", "J8", "J9", "J10")
 @each_batch
 async def test_generated_flows_lose_and_double_no_work(interpreter: list[str], node: str, seeds: range) -> None:
@@ -81,6 +82,7 @@ async def test_generated_flows_lose_and_double_no_work(interpreter: list[str], n
         pytest.fail(report)
 
 
+@pytest.mark.suite("sdks")
 @rule("J1")
 async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
     world: World, interpreter: list[str], one_node: Cluster
@@ -100,6 +102,7 @@ async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
     assert entries < 30 * len(names)
 
 
+@pytest.mark.suite("sdks")
 @rule("J2")
 async def test_without_a_journal_only_the_calls_of_0_4_0_work(
     interpreter: list[str], node_without_journals: str
@@ -122,6 +125,7 @@ async def test_without_a_journal_only_the_calls_of_0_4_0_work(
                 assert flow.asked == []
 
 
+@pytest.mark.suite("sdks")
 @rule("J3", "J4", "J5")
 async def test_only_a_steps_own_error_leads_to_its_fallback(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter) as worker:
@@ -171,6 +175,7 @@ async def test_old_code_leaves_the_failed_step_of_a_patch_to_new_code(world: Wor
         assert (await flow.notes(), flow.asked) == (["new"], ["new", "new"])
 
 
+@pytest.mark.suite("sdks")
 @rule("J6", "J7", "J8")
 async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, interpreter: list[str]) -> None:
     async def changed(handler: str, before: list[Action], after: list[Action]) -> Flow:
@@ -223,6 +228,7 @@ async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, in
         assert "old" not in flow.asked
 
 
+@pytest.mark.suite("sdks")
 @rule("J9", "J10")
 async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: World, interpreter: list[str]) -> None:
     async def with_failed_child(handler: str, *script: Action, **answers: list[str]) -> tuple[Flow, Flow]:
@@ -282,6 +288,7 @@ async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: Worl
         assert (await flow.notes(), flow.asked[2:]) == (["oops", "a", "b"], ["b", "oops"])
 
 
+@pytest.mark.suite("sdks")
 @rule("J11")
 async def test_a_snooze_after_a_final_failure_is_refused(world: World, interpreter: list[str]) -> None:
     async def objection(handler: str, script: list[Action]) -> str:

@@ -103,6 +103,7 @@ async def give_all(client: Client, queue: str) -> list[int]:
     return [(await client.create(f"give.{kind}", queue=queue, payload={"value": value})).id for kind, value in VALUES]
 
 
+@pytest.mark.suite("sdks")
 @rule("V1", "V2")
 async def test_a_value_arrives_as_it_was_sent(
     worker: list[str], programs: dict[str, list[str]], node: str, client: Client, queue: str

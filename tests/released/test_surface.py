@@ -35,6 +35,7 @@ INTERNAL_RENAMES = {
 }
 
 
+@pytest.mark.suite("short")
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_api_sdk_and_command_line_keep_their_surface(release: Released) -> None:
     assert breaks(release.document("surface"), surface()) == []
@@ -43,6 +44,7 @@ def test_api_sdk_and_command_line_keep_their_surface(release: Released) -> None:
 A, B = ["a", "POSITIONAL_OR_KEYWORD", ""], ["b", "POSITIONAL_OR_KEYWORD", "1"]
 
 
+@pytest.mark.suite("short")
 @pytest.mark.parametrize(
     ("name", "old", "new", "is_break"),
     [
@@ -63,6 +65,7 @@ def test_breaking_changes_are_distinguished_from_additions(name: str, old: objec
     assert bool(breaks({"part": {name: old}}, {"part": {name: new}})) == is_break
 
 
+@pytest.mark.suite("short")
 def test_the_client_knows_the_release_of_every_new_request_field() -> None:
     fields, expected = defaultdict(list), {}
     for key, field in surface()["api"].items():

@@ -91,10 +91,12 @@ def missing_imports(modules: Collection[str], needs: Iterable[str] = ()) -> list
     return missing
 
 
+@pytest.mark.suite("long")
 def test_the_sdk_and_its_adapters_import_only_the_declared_dependencies() -> None:
     assert missing_imports(sdk_modules()) == []
 
 
+@pytest.mark.suite("long")
 def test_each_command_imports_only_what_it_says_that_it_needs() -> None:
     def missing(command: LazyCommand) -> list[str]:
         return missing_imports({f"raftsched.cli.{one.partition(':')[0]}" for one in command.locations}, command.needs)

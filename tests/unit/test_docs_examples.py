@@ -107,6 +107,7 @@ def test_settings_are_valid_toml() -> None:
     assert all(tomllib.loads(block) for block in blocks)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize("program", PROGRAMS, ids=relative)
@@ -115,6 +116,7 @@ def test_a_program_prints_what_its_last_comment_says(program: Path) -> None:
     assert output_of(str(program)) == [line.removeprefix("# ") for line in promised.splitlines()]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 @pytest.mark.parametrize("page", [README, QUICK_START], ids=relative)
 def test_a_first_job_runs(cluster: Cluster, page: Path) -> None:
@@ -131,6 +133,7 @@ def test_a_first_job_runs(cluster: Cluster, page: Path) -> None:
         worker.kill()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 @pytest.mark.usefixtures("cluster")
 def test_the_cluster_accepts_the_jobs_of_shell_blocks() -> None:

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import grpc
+import pytest
 
 from tests.waiting import DEADLINE_S
 
@@ -24,6 +25,7 @@ def last_line_of(script: str) -> bytes:
     return subprocess.check_output(command, env=environment, cwd=root, timeout=DEADLINE_S).splitlines()[-1]
 
 
+@pytest.mark.suite("long")
 def test_a_fork_of_a_test_process_has_one_thread() -> None:
     # The process is new, because `preexec_fn`, unlike `user=`, also runs Python's fork hooks. Those of a TracerProvider
     # from an earlier test start threads.
@@ -36,6 +38,7 @@ def test_a_fork_of_a_test_process_has_one_thread() -> None:
     assert last_line_of(script) == b"1"
 
 
+@pytest.mark.suite("long")
 def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
     script = f"""if True:
         from raftsched.cli.main import main

@@ -422,6 +422,7 @@ def test_a_python_too_new_for_the_compiler_finds_an_older_one(
     assert generate.compiler_python() == (str(tmp_path / "python3.1"), "3.1")
 
 
+@pytest.mark.suite("long")
 def test_committed_stubs_enums_and_errors_match_their_sources(generate: Any, tmp_path: Path) -> None:
     try:
         generate.generate(tmp_path)
@@ -487,6 +488,7 @@ def test_every_todo_names_its_gap() -> None:
     assert not found, "\n".join(found)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(
     shutil.which("git") is None or not (ROOT / ".git").exists(), reason="git or its checkout is missing"
 )

@@ -3,6 +3,8 @@
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.released.releases import output_of
 
 WITHOUT_NUMPY = """
@@ -43,9 +45,11 @@ main(["node", "--id=1", "--listen=127.0.0.1:7400", "--data", sys.argv[1]])
 """
 
 
+@pytest.mark.suite("long")
 def test_clients_workers_and_commands_load_without_numpy() -> None:
     output_of(sys.executable, "-c", WITHOUT_NUMPY)
 
 
+@pytest.mark.suite("long")
 def test_a_node_starts_no_threads_for_linear_algebra(tmp_path: Path) -> None:
     assert output_of(sys.executable, "-c", NODE, tmp_path).strip() == "0"

@@ -68,6 +68,7 @@ async def test_eventually_takes_both_kinds_of_condition_and_ends_one_that_hangs(
         await eventually(lambda: asyncio.wait_for(asyncio.Event().wait(), 0))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(("ci", "summary"), [("", "3 skipped in"), ("true", "1 failed, 2 errors in")])
 def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -> None:
     files = {"test_some.py": SKIPS, "test_all.py": "import pytest; pytest.importorskip('no_such_module')"}
@@ -75,6 +76,7 @@ def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -
     assert output.splitlines()[-1].startswith(summary), output
 
 
+@pytest.mark.suite("long")
 def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_some.py": SKIPS}, "-n2", "--all", CI="")
     *_, heading, first, first_files, second, second_files, _total = output.splitlines()
@@ -83,6 +85,7 @@ def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> N
     assert first_files.strip() == second_files.strip() == "1 in test_some.py"
 
 
+@pytest.mark.suite("long")
 def test_a_test_that_needs_the_cores_runs_after_the_others_in_real_time(tmp_path: Path) -> None:
     tests = """
 import pathlib, pytest
@@ -101,6 +104,7 @@ def test_light(number):
     assert "11 passed" in outcome_of(tmp_path, {"test_some.py": tests}, "-n3")
 
 
+@pytest.mark.suite("long")
 def test_a_test_that_hangs_ends_at_the_scaled_time_limit(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, "-n1", RAFTSCHED_TEST_TIMEOUT_SCALE="0.001")
@@ -156,6 +160,7 @@ def suites_not_run(output: str) -> set[str]:
     return set(re.findall(r"^(\w+)  ", output.partition("suites not run")[2], re.MULTILINE))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("arguments", "passed", "left_out"),
     [
@@ -175,6 +180,7 @@ def test_a_run_has_the_suites_that_it_names_and_names_the_others(
     assert suites_not_run(output) == left_out
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(("arguments", "mark"), [(["fault"], "faults"), ([], "fault")])
 def test_an_unknown_suite_is_refused_with_the_known_ones(tmp_path: Path, arguments: list[str], mark: str) -> None:
     write(tmp_path, {"test_a.py": f"import pytest\n@pytest.mark.suite({mark!r})\ndef test_it(): ..."})
@@ -183,6 +189,7 @@ def test_an_unknown_suite_is_refused_with_the_known_ones(tmp_path: Path, argumen
     assert ", ".join(SUITES) in done.stderr
 
 
+@pytest.mark.suite("long")
 def test_a_test_of_the_short_suite_may_not_need_a_program_even_if_it_is_installed(tmp_path: Path) -> None:
     tests = """
 import pytest
@@ -218,6 +225,7 @@ def test_computes_in_a_child():
 """
 
 
+@pytest.mark.suite("long")
 def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_path: Path) -> None:
     cpu_bound = f"import os\ndef test_priority(): assert os.nice(0) == {min(19, os.nice(0) + NICENESS)}"
     output = outcome_of(
@@ -240,6 +248,7 @@ def test_first(): ...
 """
 
 
+@pytest.mark.suite("long")
 def test_a_run_shows_its_progress_and_a_suite_over_its_budget_but_does_not_fail_for_it(tmp_path: Path) -> None:
     files = {"tests/unit/api/test_a.py": OVER_BUDGET, "tests/unit/cli/test_b.py": "def test_second(): ..."}
     output = outcome_of(tmp_path, files, "-n1")
@@ -262,6 +271,7 @@ def test_fails(): assert False
 """
 
 
+@pytest.mark.suite("long")
 def test_a_parallel_run_replaces_a_fork_that_outlasts_its_time_limit(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": HANGS_IN_TEARDOWN}, "-n1")
     assert "test process 0 hung, and was killed" in output
@@ -293,6 +303,7 @@ def test_last(): ...
 """
 
 
+@pytest.mark.suite("long")
 def test_a_leak_fails_the_test_that_caused_it_and_a_wider_fixtures_leak_fails_the_run(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": LEAKS}, "-n1", "-Werror")
     assert re.findall(r"ERROR at \w+ of test_(\w+)", output) == ["in_its_body", "in_a_fixture", "in_a_failure"]
@@ -313,6 +324,7 @@ def test_soak(case):
 """
 
 
+@pytest.mark.suite("long")
 def test_a_killed_soak_run_has_printed_its_failures_and_can_be_resumed(tmp_path: Path) -> None:
     files = {"test_long.py": SOAK, "pytest.ini": "[pytest]\nmarkers = soak\n  hypothesis\naddopts = -m 'not soak'"}
     assert "assert 'fails' != 'fails'" in outcome_of(tmp_path, files, "--soak", BROKEN="yes")

@@ -21,6 +21,7 @@ ASKS_FOR_SYSTEM = re.compile(
 VARYING = "ctypes|errno|fcntl|grp|mmap|multiprocessing|os|pwd|resource|select|selectors|signal|socket|time"
 
 
+@pytest.mark.suite("long")
 def test_only_one_module_asks_for_the_system() -> None:
     asking = {path for path, text in SOURCES.items() if ASKS_FOR_SYSTEM.search(text)}
     assert asking == {PACKAGE / "common" / "system.py"}
@@ -39,6 +40,7 @@ def mypy(platform: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
 def test_no_file_uses_what_another_system_lacks(platform: str) -> None:
     """For speed, mypy checks only the files that import a varying module, and does not follow their imports.

@@ -18,6 +18,7 @@ from tests.cluster.processes import ROOT
 from tests.waiting import eventually, until
 
 
+@pytest.mark.suite("short")
 def test_chains_groups_and_chords_work(served: Shop) -> None:
     header = [served.call("add", number, number) for number in range(10)]
     flow = chain(served.call("add", 1, 1), chord(header, served.app.signature("shop.echo"), app=served.app))

@@ -164,6 +164,7 @@ async def test_a_port_in_use_is_an_error_that_names_it(tmp_path: Path) -> None:
         core.machine.close()
 
 
+@pytest.mark.suite("long")
 async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path: Path) -> None:
     files = make_certificate(tmp_path / "localhost", "DNS:localhost")
     key, certificate = (files / "key.pem").read_bytes(), (files / "certificate.pem").read_bytes()
@@ -183,6 +184,7 @@ async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path
     core.machine.close()
 
 
+@pytest.mark.suite("long")
 async def test_a_message_beyond_the_limit_is_refused_and_the_server_lives(api: Api) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job_pb2.Job(payload=bytes(65 << 20))))

@@ -33,6 +33,7 @@ def among(modules: list[str], packages: tuple[str, ...]) -> list[str]:
     return [name for name in modules if any(f"{name}.".startswith(f"{package}.") for package in packages)]
 
 
+@pytest.mark.suite("long")
 async def test_a_first_send_imports_only_what_it_needs(tmp_path: Path, node: str) -> None:
     source = """
         assert not [name for name in sys.modules if name.startswith("raftsched")]
@@ -42,6 +43,7 @@ async def test_a_first_send_imports_only_what_it_needs(tmp_path: Path, node: str
     assert not among(await output_of(tmp_path, node, CELERY, source), HEAVY + HEAVY_FOR_CELERY)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("backend", ["app.conf.broker_url", "'rpc://'"])
 async def test_results_add_no_heavy_import(tmp_path: Path, node: str, backend: str) -> None:
     source = f"""
@@ -64,6 +66,7 @@ async def test_only_an_application_with_the_url_loads_the_transport_at_its_setup
     await output_of(tmp_path, node, CELERY, source)
 
 
+@pytest.mark.suite("long")
 async def test_a_native_send_does_not_import_the_whole_client(tmp_path: Path, node: str) -> None:
     source = """
         import sys
@@ -79,6 +82,7 @@ async def test_a_native_send_does_not_import_the_whole_client(tmp_path: Path, no
     assert not among(await output_of(tmp_path, node, source), HEAVY)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(sys.platform == "win32", reason="it needs signals")
 @pytest.mark.parametrize("interruption", ["raise Timeout", "signal.raise_signal(signal.SIGALRM)"])
 async def test_a_send_works_after_an_interruption_of_each_import(tmp_path: Path, node: str, interruption: str) -> None:
@@ -107,6 +111,7 @@ async def test_a_send_works_after_an_interruption_of_each_import(tmp_path: Path,
     assert tries > modules if interruption == "raise Timeout" else 1 < tries < modules / 2
 
 
+@pytest.mark.suite("long")
 async def test_kombu_alone_connects_and_other_brokers_stay_untouched(tmp_path: Path, node: str) -> None:
     source = """
         import os, sys

@@ -18,6 +18,7 @@ def message_of(body: bytes, content_type: str = "application/json", **headers: o
     return {"body": body, "headers": {"task": "shop.add", "id": "4711", **headers}, **fields}
 
 
+@pytest.mark.suite("long")
 @given(
     st.binary() | VALUES.map(lambda value: json.dumps(value, indent=1).encode()),
     st.sampled_from([1, 50_000]),

@@ -173,6 +173,7 @@ def test_a_run_timeout_kills_the_command(cli: CommandLine, tmp_path: Path) -> No
     until(lambda: not Path(f"/proc/{pid}").exists(), "the command has ended")
 
 
+@pytest.mark.suite("long")
 def test_a_failure_reaches_history_and_dead_letters_and_is_replayed(cli: CommandLine, tmp_path: Path) -> None:
     flag = tmp_path / "works-now"
     payload = json.dumps({"command": f"echo looking; [ -e {flag} ] || {{ echo no flag >&2; exit 9; }}"})

@@ -46,6 +46,7 @@ def test_tab_completion_of_names_imports_no_command() -> None:
     assert modules & COMMAND_MODULES == set()
 
 
+@pytest.mark.suite("long")
 def test_a_command_imports_no_other_command() -> None:
     assert run("worker", "--help")[1] & COMMAND_MODULES == {"raftsched.cli.worker.command"}
 

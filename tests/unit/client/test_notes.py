@@ -25,6 +25,7 @@ def test_the_size_limits_match_the_clusters() -> None:
     assert progress.MAX_MESSAGE_LENGTH == limits.PROGRESS_MESSAGE_MAX_LENGTH
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("line", ["plain", "日本語", "\udcff", "x" * 20_000], ids=["ascii", "wide", "broken", "long"])
 def test_long_output_keeps_its_end_under_a_truncation_notice(line: str) -> None:
     gathered = Notes()

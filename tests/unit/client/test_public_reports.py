@@ -57,6 +57,7 @@ async def test_a_process_survives_unpicklable_errors_and_forks(cluster, worker):
         await succeeds(cluster, "fork")
 
 
+@pytest.mark.suite("long")
 async def test_a_killed_process_is_replaced_and_leaves_no_files_open(cluster, worker, tmp_path):
     worker.handler("hang", process=True)(handlers_for_processes.write_pid_and_hang)
     open_files = []
@@ -72,6 +73,7 @@ async def test_a_killed_process_is_replaced_and_leaves_no_files_open(cluster, wo
     assert open_files[1] <= open_files[0]
 
 
+@pytest.mark.suite("long")
 async def test_a_failing_import_is_reported_and_tried_again_in_one_process(cluster, tmp_path):
     source = """
         import logging, multiprocessing, os
@@ -94,6 +96,7 @@ async def test_a_failing_import_is_reported_and_tried_again_in_one_process(clust
         assert "at work" in started.err
 
 
+@pytest.mark.suite("long")
 async def test_sigterm_to_the_whole_group_lets_a_starting_process_finish(cluster, tmp_path):
     source = """
         import os, signal
@@ -135,6 +138,7 @@ async def test_a_handler_terminates_its_forks_without_stopping_the_worker(cluste
         assert "fork() handlers" not in started.err
 
 
+@pytest.mark.suite("long")
 async def test_a_stuck_thread_pool_does_not_keep_a_stopped_worker_alive(cluster, tmp_path):
     source = """
         import asyncio, time
@@ -189,6 +193,7 @@ async def test_the_applications_signal_handlers_come_back(cluster, worker):
         signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.suite("long")
 async def test_workers_run_in_threads_and_are_stopped_from_another(tmp_path):
     source = """
         import threading
@@ -326,6 +331,7 @@ async def test_a_node_that_restarts_during_the_stop_still_gets_the_result(cluste
     assert entry.state == "SUCCEEDED"
 
 
+@pytest.mark.suite("long")
 async def test_handlers_in_threads_create_jobs_with_shared_and_own_clients(cluster, worker, caplog):
     worker.concurrency = 8
 

@@ -60,6 +60,7 @@ def test_every_coroutine_method_is_the_twin_of_a_blocking_method() -> None:
     assert odd == ONLY_AWAITED
 
 
+@pytest.mark.suite("long")
 def test_the_manual_the_examples_and_the_source_use_no_released_spelling() -> None:
     # The definition of an alias passes.
     spelling = re.compile(rf"\b(?:{'|'.join(name for _, name, _ in RELEASED)})\b(?! = )")

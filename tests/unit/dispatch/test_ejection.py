@@ -265,6 +265,7 @@ def test_a_broken_majority_leaves_the_retries_to_the_healthy_worker(
     assert {len(one.running) for one in bad} == {8}
 
 
+@pytest.mark.suite("long")
 def test_a_replica_that_restarts_often_makes_the_same_partial_ejections(fleet: Fleet, tmp_path: Path) -> None:
     fleet.add()
     fleet.add_many(2, always)
@@ -352,6 +353,7 @@ def test_ejections_become_partial_and_then_end_as_the_healthy_workers_leave(flee
     assert not [*outlier_rows.read_windows(fleet.node.machine.view())]
 
 
+@pytest.mark.suite("long")
 def test_a_general_outage_blames_only_the_worker_that_stays_broken_after_it(fleet: Fleet) -> None:
     workers = fleet.add_many(3)
     fleet.send(800)
@@ -391,6 +393,7 @@ def test_a_tenants_bad_jobs_do_not_eject_the_only_worker_with_free_slots(fleet: 
     assert not fleet.ever_ejected
 
 
+@pytest.mark.suite("long")
 def test_a_tenants_bad_jobs_do_not_hide_a_broken_worker(fleet: Fleet) -> None:
     fleet.add_many(2, lambda job: job.tenant == "bad")
     bad = fleet.add(always)

@@ -154,6 +154,7 @@ def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, lev
     node.machine.close()
 
 
+@pytest.mark.suite("long")
 def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -302,6 +303,7 @@ def test_without_workers_nothing_is_fired_ahead(node: Node) -> None:
     assert len(looped.commands) == FULL // FIRE_LIMIT
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=15, deadline=None)
 @given(
     due=st.lists(
@@ -343,6 +345,7 @@ def test_within_a_lane_the_older_second_goes_first(
         node.machine.close()
 
 
+@pytest.mark.suite("long")
 def test_a_job_passes_a_batch_with_a_key_for_each_job_unless_it_shares_a_key(node: Node) -> None:
     node.batch(*[create_command(1, due_ms=START_MS, concurrency_key=f"k{n}", concurrency_limit=1) for n in range(500)])
     later = {"due_ms": START_MS + 1_000, "handler": "other", "concurrency_limit": 1}

@@ -232,6 +232,7 @@ def test_workers_without_exchanges_are_paced_by_their_leases(setup: Setup, lag_s
     assert setup.granted[-1].session == 2 * served
 
 
+@pytest.mark.suite("long")
 def test_groups_under_concurrency_limits_share_a_round_and_serve_free_slots(setup: Setup) -> None:
     idle = set()
     for queue in "ab":

@@ -107,6 +107,7 @@ def test_the_end_of_a_schedule_is_replicated() -> None:
     assert (list(second.ticks_ms), second.final) == ([], True)
 
 
+@pytest.mark.suite("long")
 def test_a_fruitless_search_resumes_later_where_it_stopped() -> None:
     setup = Setup(Views(needs=[Need(5, schedule=NEVER, last_tick_ms=0)]))
     for searches in (1, 2, 3):

@@ -1,11 +1,14 @@
 import os
 import subprocess
 
+import pytest
+
 from tests.shop import MANAGE, SETTINGS
 from tests.unit.pages import ROOT
 from tests.waiting import DEADLINE_S
 
 
+@pytest.mark.suite("long")
 def test_the_checks_of_the_shop_pass_under_djangos_test_runner() -> None:
     command = [*MANAGE, "test", "tests.shop.checks", "--pattern=check_*.py"]
     environment = {**os.environ, **SETTINGS}

@@ -177,6 +177,7 @@ def compare_with_cronsim(change: Change, times: tuple[str, str]) -> None:
     assert ticks_after(schedule, ms(change.before), count=10_000, until_ms=until_ms) == expected, (change, times)
 
 
+@pytest.mark.suite("long")
 def test_sampled_clock_changes_match_a_minute_scan() -> None:
     compared = 0
     for number, change in enumerate(sample(zones=40, each=3)):

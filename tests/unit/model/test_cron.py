@@ -161,6 +161,7 @@ def test_whitespace_does_not_make_another_schedule() -> None:
     assert normalized(" 0  2\t* * * ") == "0 2 * * *"
 
 
+@pytest.mark.suite("long")
 def test_day_fields_match_a_naive_check_for_27_years() -> None:
     # The 27 years from 2001 contain every pair of month length and first weekday, except for one leap February.
     cron = parse_cron("0 0 15W,LW,3 * 5L,1#2,7")

@@ -270,6 +270,7 @@ ANYWHERE = st.sampled_from(near_transitions(ZONES + ODD_ZONES))
 EXPRESSION = st.tuples(MINUTES, HOURS, DAYS, MONTHS, WEEKDAYS).map(" ".join)
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=200, deadline=None)
 @given(where=WHERE, expression=EXPRESSION)
 def test_ticks_are_those_cronsim_finds(where: tuple[str, datetime], expression: str) -> None:
@@ -287,6 +288,7 @@ def test_ticks_are_those_cronsim_finds(where: tuple[str, datetime], expression: 
     )
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=100, deadline=None)
 @given(where=ANYWHERE, expression=EXPRESSION)
 def test_ticks_match_the_local_times_of_the_expression(where: tuple[str, datetime], expression: str) -> None:

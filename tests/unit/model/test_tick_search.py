@@ -359,6 +359,7 @@ def test_a_tick_is_left_out_when_no_day_of_the_next_366_is_open() -> None:
     assert ticks(early, "2026-01-01T00:00", 1) == []
 
 
+@pytest.mark.suite("long")
 def test_a_schedule_resumes_after_a_window_of_half_a_year() -> None:
     closed = Calendar(windows_ms=((ms("2026-10-01"), ms("2027-04-01")),))
     schedule = CronSchedule(("*/15 * * * *",), exclude=("0 12 * * *",), calendars=(CalendarUse(closed, moves=True),))
@@ -458,6 +459,7 @@ def scanned_ticks(schedule: CronSchedule, after: datetime) -> Iterator[datetime]
                 break
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=examples(15), deadline=None)
 @given(case=schedules())
 def test_ticks_match_a_minute_scan(case: tuple[CronSchedule, datetime]) -> None:

@@ -53,10 +53,12 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
     simulation.close()
 
 
+@pytest.mark.suite("long")
 def test_nodes_that_keep_up_stay_ready(nodes: Nodes) -> None:
     assert not nodes.within(15, lambda: any(node.live.health != SERVING for node in nodes.simulation.nodes))
 
 
+@pytest.mark.suite("long")
 def test_a_node_that_returns_is_ready_only_with_all_that_it_has_missed(nodes: Nodes) -> None:
     nodes.follower.crash()
     nodes.within(10, lambda: False)
@@ -68,6 +70,7 @@ def test_a_node_that_returns_is_ready_only_with_all_that_it_has_missed(nodes: No
     assert nodes.follower.live.machine.committed_index >= missed
 
 
+@pytest.mark.suite("long")
 def test_a_node_is_behind_while_its_entries_come_late_though_steadily(nodes: Nodes) -> None:
     """Every message matches the log and has a commit index that the node has reached, so only the probe's delay reveals
     the lag.
@@ -81,6 +84,7 @@ def test_a_node_is_behind_while_its_entries_come_late_though_steadily(nodes: Nod
     assert nodes.becomes(nodes.follower, SERVING, within_s=7)
 
 
+@pytest.mark.suite("long")
 def test_a_node_stays_ready_with_a_round_trip_of_two_seconds(nodes: Nodes) -> None:
     pair = (nodes.leader.number, nodes.follower.number)
     nodes.network.slow_down([pair, pair[::-1]], (SECOND_US, SECOND_US))
@@ -88,6 +92,7 @@ def test_a_node_stays_ready_with_a_round_trip_of_two_seconds(nodes: Nodes) -> No
     assert not nodes.within(15, lambda: nodes.follower.live.health != SERVING)
 
 
+@pytest.mark.suite("long")
 def test_a_node_that_was_stopped_is_ready_only_once_it_has_caught_up(nodes: Nodes) -> None:
     nodes.follower.pause()
     nodes.within(9, lambda: False)
@@ -98,6 +103,7 @@ def test_a_node_that_was_stopped_is_ready_only_once_it_has_caught_up(nodes: Node
     assert nodes.follower.live.machine.committed_index >= missed
 
 
+@pytest.mark.suite("long")
 def test_a_leader_whose_disk_is_too_slow_for_its_probes_transfers_leadership(nodes: Nodes) -> None:
     nodes.leader.disk.latency_us = (2_800_000, 2_900_000)
     assert nodes.within(15, lambda: nodes.simulation.leader() not in (None, nodes.leader))
@@ -123,6 +129,7 @@ def test_a_follower_whose_disk_hangs_is_not_ready(nodes: Nodes) -> None:
     assert nodes.becomes(nodes.follower, STALLED, within_s=4)
 
 
+@pytest.mark.suite("long")
 def test_a_rolling_restart_that_waits_for_readiness_keeps_the_quorum(nodes: Nodes) -> None:
     """Here a restarted node needs longer to catch up than a leader stays in office without a majority."""
     for node in (nodes.follower, nodes.other, nodes.leader):

@@ -158,6 +158,7 @@ def test_a_disk_that_is_full_when_the_state_is_changed_is_named_and_the_director
     assert list(data_dir.iterdir()) == []
 
 
+@pytest.mark.suite("long")
 def test_a_single_restored_node_leads_although_it_may_bootstrap_no_cluster(backup: Path, data_dir: Path) -> None:
     restore(backup, data_dir, OWNER)
     engine = open_engine(data_dir, new_cluster=False)

@@ -59,6 +59,7 @@ def test_the_file_keeps_its_rows_and_its_owner_and_the_node_continues(data_dir: 
     engine.close(commit=True)
 
 
+@pytest.mark.suite("long")
 def test_a_running_or_corrupt_node_is_refused(data_dir: Path) -> None:
     with locked(data_dir):
         assert "another process uses" in shrink(data_dir).stderr
@@ -66,6 +67,7 @@ def test_a_running_or_corrupt_node_is_refused(data_dir: Path) -> None:
     assert "differs from the majority" in shrink(data_dir).stderr
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("end", ["killed", "loses power", "full"])
 def test_no_interruption_loses_a_row_or_leaks_the_copy(data_dir: Path, tmp_path: Path, end: str) -> None:
     before = content(data_dir)

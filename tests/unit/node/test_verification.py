@@ -397,6 +397,7 @@ def test_the_interval_is_kept(tmp_path: Path, is_at_level_1: bool, every_ms: int
         assert verifications_within(220, engine, clock) == count
 
 
+@pytest.mark.suite("long")
 def test_restarts_do_not_shift_the_interval(tmp_path: Path) -> None:
     clock, counts = ManualClock(wall=START_MS), []
     for _ in range(4):

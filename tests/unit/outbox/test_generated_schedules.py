@@ -20,6 +20,7 @@ HOUR = timedelta(hours=1)
 NAMES = "abc"
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 6, first=1))
 def test_the_runs_are_those_of_the_committed_schedules(seed: int, tmp_path: Path) -> None:
     rng, app, metadata = random.Random(seed), Worker(), sql.MetaData()

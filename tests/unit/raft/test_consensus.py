@@ -68,6 +68,7 @@ def test_every_private_name_in_use_exists_in_the_library() -> None:
     assert set(re.findall(r"_SyncObj__\w+", inspect.getsource(consensus))) <= set(dir(Stock()))
 
 
+@pytest.mark.suite("long")
 def test_one_subclass_in_one_file_knows_the_private_names() -> None:
     sources = Path(raftsched.__file__).parent.rglob("*.py")
     assert [path.name for path in sources if re.search(r"SyncObj|\bsyncobj", path.read_text())] == ["consensus.py"]
@@ -79,6 +80,7 @@ def test_kinds_of_entries_have_the_librarys_numbers() -> None:
     assert bytes([kinds.REGULAR, kinds.NO_OP, kinds.MEMBERSHIP]) == REGULAR + NO_OP + MEMBERSHIP
 
 
+@pytest.mark.suite("long")
 def test_the_library_pickles_nothing_under_faults(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     with (

@@ -122,6 +122,7 @@ def die(solo: Solo) -> None:
     solo.log._env.close()
 
 
+@pytest.mark.suite("long")
 def test_a_node_killed_at_any_step_keeps_what_it_acknowledged_and_catches_up(tmp_path: Path) -> None:
     steps, chain = make_scenario(tmp_path)
     crash_at, seen = 0, set()

@@ -335,6 +335,7 @@ def test_a_follower_catches_up_although_large_entries_keep_the_log_short(tmp_pat
     leader.close()
 
 
+@pytest.mark.suite("long")
 def test_the_log_does_not_wait_for_a_follower_that_always_fails_in_the_middle_of_a_snapshot(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     longest = 0

@@ -340,6 +340,7 @@ def content_unless_corrupt(directory: Path) -> object:
         log.close()
 
 
+@pytest.mark.suite("long")
 def test_a_flipped_bit_is_found_or_changes_nothing(whole: Path, tmp_path: Path) -> None:
     expected = content_unless_corrupt(whole)
     assert expected is not None

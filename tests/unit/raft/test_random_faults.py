@@ -20,6 +20,7 @@ FAULTS = {
 }  # fmt: skip
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("nodes", "seed", "faults"),
     [

@@ -71,6 +71,7 @@ class MembershipChaos(Chaos):
         super().finish()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("nodes", "seed", "faults"),
     [

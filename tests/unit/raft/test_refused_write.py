@@ -45,6 +45,7 @@ def write_logs(directory: Path) -> None:
         sys.stdout.write(f"{call} {confirmed}\n")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(sys.platform != "linux", reason="this system is not Linux, which LD_PRELOAD shims need")
 def test_a_log_is_whole_after_any_one_refused_write(tmp_path: Path) -> None:
     library = tmp_path / "refusing_disk.so"

@@ -166,6 +166,7 @@ async def test_the_process_at_the_nodes_address_stays_though_a_copy_of_it_was_th
             await node.stop()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("size", [1, 100_000, 10_000_000])
 async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: PeerAuth) -> None:
     """Large messages need several writes to the socket."""
@@ -231,6 +232,7 @@ async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
         connection.close()
 
 
+@pytest.mark.suite("long")
 async def test_silent_connections_are_evicted_for_new_handshakes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: PeerAuth
 ) -> None:
@@ -363,6 +365,7 @@ async def test_a_guest_needs_only_a_newer_membership_than_the_applied_one(tmp_pa
         await node.stop()
 
 
+@pytest.mark.suite("long")
 async def test_only_nodes_with_a_certificate_of_the_same_ca_are_admitted(tmp_path: Path) -> None:
     ours, theirs = (make_tls(tmp_path / name) for name in ("ours", "theirs"))
     addresses = free_addresses(3)
@@ -388,6 +391,7 @@ async def test_only_nodes_with_a_certificate_of_the_same_ca_are_admitted(tmp_pat
             await node.stop()
 
 
+@pytest.mark.suite("long")
 async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> None:
     ca = make_certificate(tmp_path / "ca", "DNS:ca")
     node_tls, client_tls = (
@@ -409,6 +413,7 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
         await node.stop()
 
 
+@pytest.mark.suite("long")
 async def test_evicting_a_connection_during_its_admission_is_harmless(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -477,6 +482,7 @@ def test_the_peer_port_is_ten_thousand_above_or_below_the_client_port(address: s
     assert peer_address(address) == expected
 
 
+@pytest.mark.suite("long")
 def test_files_that_do_not_fit_together_are_named(tmp_path: Path) -> None:
     one, other = (make_certificate(tmp_path / name, "IP:127.0.0.1") for name in ("one", "other"))
     certificate, key = one / "certificate.pem", other / "key.pem"

@@ -66,6 +66,7 @@ def statuses(node: Node, blocks: list[Leased]) -> Counter[int]:
     return Counter(node.state_of(number) for block in blocks for number in block.executions)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_budget")
 def test_a_session_with_very_many_leases_expires_over_several_ticks(node: Node) -> None:
     session, blocks = lease_many(node)
@@ -80,6 +81,7 @@ def test_a_session_with_very_many_leases_expires_over_several_ticks(node: Node) 
     node.check()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_budget")
 def test_a_session_renewed_while_it_expires_keeps_its_other_leases_and_is_notified_of_lost_ones(node: Node) -> None:
     session, blocks = lease_many(node)
@@ -97,6 +99,7 @@ def test_a_session_renewed_while_it_expires_keeps_its_other_leases_and_is_notifi
     assert node.ack(blocks[0].token, blocks[0].executions) == list(blocks[0].executions)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_budget")
 def test_closing_a_session_with_very_many_leases_is_finished_by_tick(node: Node) -> None:
     session, blocks = lease_many(node, ttl_ms=3_600_000)
@@ -107,6 +110,7 @@ def test_closing_a_session_with_very_many_leases_is_finished_by_tick(node: Node)
     assert statuses(node, blocks) == {PENDING: LEASED_COUNT}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_budget")
 def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node) -> None:
     session, blocks = lease_many(node, ttl_ms=3_600_000)
@@ -120,6 +124,7 @@ def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node)
     assert max(written) < SMALL_MAX_ROWS
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_budget")
 def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
     _, blocks = lease_many(node, 2 * LEASED_COUNT, ttl_ms=3_600_000, run_timeout_ms=1_000)
@@ -145,6 +150,7 @@ def fires_until_quiet(node: Node, limit: int = 2_000) -> tuple[list[int], int]:
     return written, count
 
 
+@pytest.mark.suite("long")
 def test_jobs_that_fire_singly_do_so_in_bounded_steps_oldest_first(node: Node) -> None:
     first = node.create(500, due_ms=node.now_ms + 2_000, every_ms=MINUTE_MS, max_runs=5)
     second = node.create(1_000, due_ms=node.now_ms + 1_000, every_ms=MINUTE_MS, max_runs=5)
@@ -157,6 +163,7 @@ def test_jobs_that_fire_singly_do_so_in_bounded_steps_oldest_first(node: Node) -
     assert max(executions[job] for job in second) < min(executions[job] for job in first)
 
 
+@pytest.mark.suite("long")
 def test_the_replace_policy_revokes_leases_in_bounded_steps(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     jobs = node.create(1_000, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)

@@ -15,6 +15,7 @@ from raftsched.store.writer import Writer
 from tests.unit.state.support.machines import QUEUE, Node
 
 
+@pytest.mark.suite("long")
 def test_replicas_agree_whenever_they_commit(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(feed, "KEEP_BYTES", 2_000)
     monkeypatch.setattr(feed, "_DROPPED_PART", 4)

@@ -33,6 +33,7 @@ def digests(store: Store, entries: list[bytes]) -> Iterator[bytes]:
         yield machine.digest
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 20))])
 def test_a_flipped_bit_changes_no_decision_and_enters_no_snapshot(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
@@ -75,6 +76,7 @@ def hash_of(node: Node) -> tuple[bytes, int]:
         return content_hash(view)
 
 
+@pytest.mark.suite("long")
 def test_the_migration_survives_a_crash_and_a_snapshot_at_every_slice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

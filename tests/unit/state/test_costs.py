@@ -92,6 +92,7 @@ def cost_of_drain(node: Node, monkeypatch: pytest.MonkeyPatch, *, fired_ahead: i
     )
 
 
+@pytest.mark.suite("long")
 def test_a_one_off_stays_within_its_cost_bounds(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch)
     assert spent.rows_written < 0.095, "every row is shared by adjacent ids or by a batch"
@@ -100,6 +101,7 @@ def test_a_one_off_stays_within_its_cost_bounds(node: Node, monkeypatch: pytest.
     assert spent.pages < 0.021, "the change feed takes 7 bytes"
 
 
+@pytest.mark.suite("long")
 def test_recurring_jobs_share_the_due_row_of_their_next_tick(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch, ticks_ms=minutely(64))
     assert spent.rows_written < 0.115
@@ -108,6 +110,7 @@ def test_recurring_jobs_share_the_due_row_of_their_next_tick(node: Node, monkeyp
     assert spent.pages < 0.022
 
 
+@pytest.mark.suite("long")
 def test_interleaved_tenants_share_the_rows_of_their_leases_and_acks(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     for _ in range(0, JOBS, 4_000):
@@ -185,6 +188,7 @@ def test_new_queues_do_not_copy_the_counts_of_all_others(node: Node) -> None:
     assert counts == {f"q{number}": 1 for number in range(50)}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("of", "by"), [("handler", "tenant"), ("handler", "concurrency_key"), ("concurrency_key", "tenant")]
 )

@@ -102,6 +102,7 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
         yield commands.BulkSlice(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(3, 30))
 def test_replicas_agree_and_keep_their_invariants(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

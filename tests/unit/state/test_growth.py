@@ -15,6 +15,7 @@ from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, m
 from tests.unit.state.support.updates import update
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("policy", [job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW])
 def test_an_occurrence_is_refused_at_the_same_cost_however_many_others_wait_or_run(node: Node, policy: int) -> None:
     calls = []
@@ -29,6 +30,7 @@ def test_an_occurrence_is_refused_at_the_same_cost_however_many_others_wait_or_r
     assert calls[1] < calls[0] + 50, calls
 
 
+@pytest.mark.suite("long")
 def test_jobs_with_a_long_catch_up_fire_a_few_at_a_time(node: Node) -> None:
     missed = CATCH_UP_MAX + 100
     settings = {"overlap": job_pb2.OVERLAP_POLICY_ALLOW, "catch_up": job_pb2.CATCH_UP_POLICY_ALL}
@@ -87,6 +89,7 @@ def test_outdated_schedules_are_found_at_the_same_cost_however_many_there_are(no
     assert calls[0] == calls[1], calls
 
 
+@pytest.mark.suite("long")
 def test_a_job_is_changed_cancelled_and_deleted_at_the_same_cost_however_often_it_has_run(node: Node) -> None:
     session = node.open_session(ttl_ms=DAY_MS)
     young, old, *others = node.create(6, every_ms=MINUTE_MS)

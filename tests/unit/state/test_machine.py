@@ -372,6 +372,7 @@ OPERATIONS = st.one_of(
 )
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=200, deadline=None)
 @given(OPERATIONS)
 def test_any_values_in_a_command_yield_a_result_and_a_refusal_writes_nothing(fuzzed: Node, operation: object) -> None:

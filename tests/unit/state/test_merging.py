@@ -108,6 +108,7 @@ def comparable(result: Result) -> object:
     return repr(result.error) if isinstance(result, Rejected) else result
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 60))
 def test_merged_commands_have_the_outcome_of_applying_them_in_turn(node: Node, tmp_path: Path, seed: int) -> None:
     chance, in_turn, replica = random.Random(seed), Node(tmp_path / "in_turn"), Node(tmp_path / "replica", node_id=2)

@@ -67,6 +67,7 @@ def cost_of_command(grown: Grown, name: str) -> tuple[int, int]:
     return sum(rows), calls
 
 
+@pytest.mark.suite("long")
 def test_no_command_grows_with_the_store(stores: list[Grown]) -> None:
     grown = {}
     for name in OPERATIONS:
@@ -112,6 +113,7 @@ def rows_by_loop(grown: Grown, directory: Path) -> tuple[Counter[str], int]:
     return rows, engine.machine.applied_index - first_index
 
 
+@pytest.mark.suite("long")
 def test_no_background_loop_grows_with_the_store(stores: list[Grown], tmp_path: Path) -> None:
     (small, few), (large, many) = (rows_by_loop(one, tmp_path / one.directory.name) for one in stores)
     assert small["proposed fire"]

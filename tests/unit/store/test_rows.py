@@ -14,6 +14,7 @@ U32 = st.integers(0, (1 << 32) - 1)
 U64 = st.integers(0, (1 << 64) - 1)
 
 
+@pytest.mark.suite("long")
 @given(U64, U64, U32, U32, U32, st.text(max_size=50), st.dictionaries(st.text(max_size=20), st.text(max_size=99)))
 def test_a_job_row_reads_back_and_its_slices_are_where_they_say(
     last: int, tick: int, payload: int, profile: int, schedule: int, name: str, labels: dict[str, str]

@@ -62,6 +62,7 @@ def hash_of_file(path: Path) -> tuple[bytes, int]:
         return content_hash(view)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_pass_sees_the_first_commit(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

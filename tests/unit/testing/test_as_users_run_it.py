@@ -4,6 +4,8 @@ import re
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.released.releases import ROOT, output_of
 
 EXAMPLE = re.compile(r"```\w+\n(# ([\w.]+)\n.*?)```", re.DOTALL)
@@ -73,6 +75,7 @@ def run_pytest(directory: Path) -> str:
     return output_of(sys.executable, "-m", "pytest", "-q", "-Werror", "--strict-markers", *others, cwd=directory)
 
 
+@pytest.mark.suite("long")
 def test_the_examples_of_the_manual_pass(tmp_path: Path) -> None:
     page = (ROOT / "docs" / "testing-applications.md").read_text()
     examples = EXAMPLE.findall(page)
@@ -82,10 +85,12 @@ def test_the_examples_of_the_manual_pass(tmp_path: Path) -> None:
     assert f"{page.count('def test_')} passed" in run_pytest(tmp_path)
 
 
+@pytest.mark.suite("long")
 def test_the_plugin_loads_nothing_until_its_fixture_is_used(tmp_path: Path) -> None:
     (tmp_path / "test_unused.py").write_text(UNUSED)
     assert "1 passed" in run_pytest(tmp_path)
 
 
+@pytest.mark.suite("long")
 def test_handlers_see_the_open_transaction_of_djangos_test_case(tmp_path: Path) -> None:
     assert output_of(sys.executable, "-c", DJANGO, cwd=tmp_path).split()[-3:] == ["1", "1", "1"]

@@ -57,6 +57,7 @@ def inverses(*numbers: int) -> list[JobSpec]:
     return [JobSpec("invert", payload=number) for number in numbers]
 
 
+@pytest.mark.suite("long")
 def test_the_tasks_of_the_manual_work(app: Worker, cluster: LocalCluster) -> None:
     names: dict[str, Any] = {**globals(), "app": app}
     for block in code_blocks(ROOT / "docs" / "children.md", "python"):

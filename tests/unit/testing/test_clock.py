@@ -46,11 +46,13 @@ def test_a_tasks_schedule_keeps_its_local_time_when_the_clocks_change(cluster: L
     assert all(one.time == one.scheduled_for for one in ran)
 
 
+@pytest.mark.suite("long")
 def test_rare_ticks_are_planned_in_time(cluster: LocalCluster) -> None:
     cluster.client.create("nothing", cron="0 0 1 */3 *")
     assert [ran.time.month for ran in cluster.advance(timedelta(days=400))] == [4, 7, 10, 1, 4]
 
 
+@pytest.mark.suite("long")
 def test_no_tick_is_lost_beyond_the_ticks_that_were_planned_at_first(cluster: LocalCluster) -> None:
     cluster.client.create("nothing", cron="0 3 * * *")
     ran = cluster.advance(timedelta(days=110))
@@ -110,6 +112,7 @@ def test_the_clock_refuses_an_invalid_or_past_time(cluster: LocalCluster, until:
     assert (raised.value.field, cluster.now) == ("until", MONDAY)
 
 
+@pytest.mark.suite("long")
 def test_a_failing_handler_is_not_paced_while_the_clock_stands_still(app: Worker, cluster: LocalCluster) -> None:
     @app.handler("refuses")
     def refuses(context: Context) -> None:

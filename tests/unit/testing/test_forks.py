@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.waiting import DEADLINE_S
 
 PROGRAM = f"""
@@ -26,5 +28,6 @@ assert os.wait()[1] == 0
 """
 
 
+@pytest.mark.suite("long")
 def test_a_forked_process_searches_in_payloads_after_its_parent() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True)

@@ -6,6 +6,8 @@ The tests run in one subprocess. freezegun inspects every imported module, which
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.released.releases import output_of
 from tests.waiting import DEADLINE_S
 
@@ -66,5 +68,6 @@ with LocalCluster(app, raise_errors=False) as cluster:
 """
 
 
+@pytest.mark.suite("long")
 def test_waits_timeouts_and_sleeps_take_real_time(tmp_path: Path) -> None:
     assert output_of(sys.executable, "-c", SCRIPT, 2 * DEADLINE_S, cwd=tmp_path).count("checked") == 3

@@ -96,6 +96,7 @@ def test_a_handled_error_is_remembered_for_each_try(flow: Flow, strict: bool) ->
     assert (flow.signal().state, flow.effects) == ("SUCCEEDED", [])
 
 
+@pytest.mark.suite("long")
 def test_an_inner_step_fails_only_for_this_run(flow: Flow) -> None:
     def parent(ctx: Context) -> None:
         def outer() -> None:

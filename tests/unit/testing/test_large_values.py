@@ -51,6 +51,7 @@ def local() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.suite("long")
 def test_each_call_takes_the_largest_payload(local: LocalCluster) -> None:
     client = local.client
     client.create("echo", key="k")
@@ -68,6 +69,7 @@ def test_each_call_takes_the_largest_payload(local: LocalCluster) -> None:
     assert listed == {(b"", PAYLOAD_MAX_BYTES)}
 
 
+@pytest.mark.suite("long")
 def test_tasks_and_children_may_be_large_but_not_steps_and_signals(local: LocalCluster) -> None:
     sent, job = shout.send(text := "a" * 4_000_000), local.client.create("parent")
     with pytest.raises(InvalidField, match="65,536"):

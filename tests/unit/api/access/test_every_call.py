@@ -214,6 +214,7 @@ def test_the_scope_check_knows_every_id_field_and_can_restrict_every_namespaced_
     assert unconfined == {"GetStatus", "ListBulkActions", "WhoAmI"}
 
 
+@pytest.mark.suite("long")
 async def test_each_role_with_each_call_over_grpc(frozen: Teams) -> None:
     for method in METHODS.values():
 
@@ -230,6 +231,7 @@ async def test_each_role_with_each_call_over_grpc(frozen: Teams) -> None:
             await check_matrix(frozen, method, send)
 
 
+@pytest.mark.suite("long")
 async def test_each_role_with_each_call_over_http(frozen: Teams) -> None:
     async with serving_http(frozen.api) as http:
         for route in ROUTES:

@@ -166,6 +166,7 @@ async def test_an_admins_new_token_is_printed_although_the_response_is_lost(
         assert (result.exit_code == 0) == succeeds
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("redirection", ["", ">/dev/full", ">&-"], ids=["broken pipe", "full disk", "closed"])
 async def test_a_new_token_goes_to_standard_error_if_standard_output_fails(tmp_path: Path, redirection: str) -> None:
     script = f'exec "$0" -m raftsched token create root --role admin --replace {redirection}'

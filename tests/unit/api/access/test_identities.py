@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 from urllib.parse import quote
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ def identity(header: str = "", stated: str = "", **proven: bytes) -> Identity:
     return identify(context, BOOK, {}, lambda: 0)
 
 
+@pytest.mark.suite("long")
 @SEEDED
 @given(HEADERS, st.binary(max_size=400).map(quote) | st.just("api"))
 def test_only_the_exact_token_has_its_role_and_no_error_quotes_it(header: str, stated: str) -> None:
@@ -66,6 +68,7 @@ def test_a_grant_needs_the_exact_name_and_the_matching_authentication_method(
     assert str(found.refusal).isprintable()
 
 
+@pytest.mark.suite("long")
 @SEEDED
 @given(ANY_TEXT | st.ip_addresses().map(str) | st.sampled_from(["10.0.0.5", "::ffff:10.0.0.5", "10.0.0.50"]))
 def test_only_the_named_addresses_are_trusted(host: str) -> None:

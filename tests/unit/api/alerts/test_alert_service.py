@@ -141,6 +141,7 @@ def authenticate(*arguments: Any) -> AuthResult:
     return AuthResult(success=arguments[-1] == LoginPassword(b"ann", b"sesame"), handled=False)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.filterwarnings("ignore:Session.login_data is deprecated")
 @pytest.mark.parametrize("security", ["none", "starttls", "tls"])
 async def test_an_alert_arrives_by_e_mail(tmp_path: Path, security: str) -> None:

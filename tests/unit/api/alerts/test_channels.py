@@ -190,6 +190,7 @@ async def test_smtp_replies_are_classified(server: MailServer, step: str, reply:
     assert outcome == Outcome(verdict, f"SMTP {reply}")
 
 
+@pytest.mark.suite("long")
 async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: Path) -> None:
     directory, tls = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(directory / "certificate.pem", directory / "key.pem")

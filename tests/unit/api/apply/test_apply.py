@@ -137,6 +137,7 @@ async def test_a_large_application_is_applied_in_batches(sdk: Client, monkeypatc
     assert [(one.outcome, one.id) for one in results] == [*(("CREATED", job) for job in range(131)), ("PRUNED", 0)]
 
 
+@pytest.mark.suite("long")
 async def test_an_apply_takes_up_to_16_mib(sdk: Client) -> None:
     jobs = [JobSpec("h", cron="0 2 * * *", name=f"n{number}", payload=bytes(200_000)) for number in range(90)]
     assert [one.outcome for one in await sdk.apply(jobs[:80])] == ["CREATED"] * 80

@@ -201,6 +201,7 @@ async def test_create_records_evict_only_create_records_and_age_removes_every_re
     assert [*map(view.entries, (view.tables.audit_creates, view.tables.audit, view.tables.audit_links))] == [0, 0, 0]
 
 
+@pytest.mark.suite("long")
 async def test_a_certificate_takes_precedence_over_a_stated_name(api: Api, tmp_path: Path) -> None:
     directory = make_certificate(tmp_path / "billing", "IP:127.0.0.1")
     key, certificate = (directory / "key.pem").read_bytes(), (directory / "certificate.pem").read_bytes()

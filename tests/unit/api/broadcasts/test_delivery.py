@@ -126,6 +126,7 @@ def run_seed(seed: int) -> None:
         assert not reader.missed or restarts or evicts or sleeps, "nothing was lost"
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 5_000), marks=pytest.mark.soak)], ids=str)
 def test_a_reader_gets_each_message_once_and_in_order_or_is_told(seeds: range, monkeypatch) -> None:
     monkeypatch.setattr(reading, "PAGE_BYTES", 1_700)

@@ -209,6 +209,7 @@ async def test_both_calls_have_a_rest_route(api: Api, sdk: Client) -> None:
     assert (await sdk.receive_broadcasts(["control"], cursor)).messages == (PING,)
 
 
+@pytest.mark.suite("long")
 async def test_a_greenlet_publishes_while_another_polls(api: Api, tmp_path: Path) -> None:
     source = """
         from gevent import monkey, spawn

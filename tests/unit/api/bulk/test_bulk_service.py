@@ -57,6 +57,7 @@ async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
     return await client.get_bulk_action(action.id, linearizable=True)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("every", [1, 3, 400])
 async def test_a_replay_takes_each_match_once_and_oldest_first_even_if_all_fail_again(
     api: Api, client: Client, every: int, monkeypatch: pytest.MonkeyPatch
@@ -90,6 +91,7 @@ async def test_dead_letters_of_cancelled_jobs_are_refused_and_can_be_discarded(a
     assert (action.changed, api.core.machine.counters.dead_letters) == (1, 0)
 
 
+@pytest.mark.suite("long")
 async def test_jobs_are_paused_resumed_cancelled_and_deleted_and_each_is_audited(api: Api, client: Client) -> None:
     specs = [JobSpec(handler="h", every=HOUR, labels={"team": "ab"[number % 2]}) for number in range(300)]
     first, *_ = await client.create_many(specs)

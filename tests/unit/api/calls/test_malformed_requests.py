@@ -36,6 +36,7 @@ async def test_undecodable_bytes_are_refused(api: Api, method: str, caplog: pyte
     assert "Traceback" not in caplog.text
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 5, first=11))
 async def test_no_request_causes_an_internal_error(
     api: Api, seed: int, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch

@@ -104,6 +104,7 @@ async def test_the_scan_ends_even_if_the_call_is_cancelled_while_it_closes(tmp_p
     assert [piece async for piece in backups.stream("another")]
 
 
+@pytest.mark.suite("long")
 async def test_a_stalled_client_does_not_block_other_backups(
     api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

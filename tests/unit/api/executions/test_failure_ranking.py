@@ -38,6 +38,7 @@ async def _dead(client: Client, **where: Any) -> list[int]:
     return [one.execution.id async for one in client.dead_letters(**where)]
 
 
+@pytest.mark.suite("long")
 async def test_the_ranking_follows_failures_retries_replays_and_deletes(api: Api, client: Client) -> None:
     rng = random.Random(1)
     for _ in range(12):

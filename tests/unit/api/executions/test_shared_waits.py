@@ -29,6 +29,7 @@ async def until_awaited(node: Api, ids: Any) -> None:
     await eventually(lambda: set().union(*calls_at(node)) == set(ids))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("in_threads", [False, True])
 async def test_many_waiters_share_few_calls_and_do_not_delay_a_newcomer(
     api: Api, sdk: Client, in_threads: bool

@@ -58,6 +58,7 @@ async def test_the_port_is_no_way_around_client_certificates(api: Api) -> None:
             await http.ok("GET /api/jobs", **READER)
 
 
+@pytest.mark.suite("long")
 async def test_https_is_served_with_a_certificate(api: Api, tmp_path: Path) -> None:
     directory = make_certificate(tmp_path / "node", "IP:127.0.0.1")
     trust = ssl.create_default_context(cafile=directory / "certificate.pem")

@@ -196,6 +196,7 @@ async def test_a_bulk_create_returns_each_outcome_and_can_be_repeated(http: Http
         assert (second["error"]["status"], second["error"]["errors"][0]["pointer"]) == (400, "/priority")
 
 
+@pytest.mark.suite("long")
 async def test_the_largest_batch_fits(http: Http) -> None:
     created = await http.ok("POST /api/jobs:batch-create", {"jobs": [AT_ONCE | {"payload": {"x": "y" * 300}}] * 10_000})
     assert len(created["job_ids"]) == 10_000

@@ -7,6 +7,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from raftsched.api.http.openapi.document import document
 from raftsched.api.http.problems import STATUS_OF_REASON
 from raftsched.store.files.backup_file import read_backup
@@ -30,6 +32,7 @@ def excerpt(response: Any, shown: Any) -> Any:
     return shown if shown == "…" and response is not None else response
 
 
+@pytest.mark.suite("long")
 async def test_the_examples_return_what_their_comments_say(http: Http, tmp_path: Path) -> None:
     curl = f"{require_program('curl')} --disable --silent --noproxy '*' --write-out '%{{stderr}}%{{http_code}}'"
     assert len(EXAMPLES) > 25

@@ -69,6 +69,7 @@ def test_a_call_without_a_body_can_set_every_field() -> None:
             assert in_url == set(keys_of(route.method.input_type)), route
 
 
+@pytest.mark.suite("long")
 async def test_the_served_document_is_valid_openapi(http: Http) -> None:
     # The import takes a second, so it is kept out of the other tests.
     import schemathesis
@@ -76,6 +77,7 @@ async def test_the_served_document_is_valid_openapi(http: Http) -> None:
     schemathesis.openapi.from_dict(await http.ok("GET /api/openapi.json")).validate()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     "effort",
     [

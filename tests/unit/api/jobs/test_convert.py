@@ -1,5 +1,6 @@
 """The conversion of a requested job to a CreateJobs command."""
 
+import pytest
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 from hypothesis import given, settings
@@ -261,6 +262,7 @@ ANY_SCHEDULE = st.one_of(
 )
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=examples(60), deadline=None)
 @given(anything=ANY_JOB, schedule=ANY_SCHEDULE)
 def test_whatever_is_sent_yields_a_command_or_a_typed_error_with_a_field(

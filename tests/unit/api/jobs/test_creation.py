@@ -66,6 +66,7 @@ async def test_a_workflow_is_repeated_though_a_schedule_of_it_has_ended(
     assert (again.existed, again.workflow_id) == (True, created.workflow_id)
 
 
+@pytest.mark.suite("long")
 async def test_a_slow_search_for_ticks_does_not_block_other_calls(api: Api) -> None:
     # Most of the ticks that the search evaluates are excluded.
     cron = job_pb2.Cron(

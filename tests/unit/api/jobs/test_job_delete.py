@@ -50,6 +50,7 @@ async def test_a_retry_returns_the_id_of_its_removed_job_and_a_different_request
     assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
+@pytest.mark.suite("long")
 async def test_a_job_is_deleted_and_created_again_many_times(api: Api) -> None:
     for _ in range(100):
         job = await create(api)

@@ -166,6 +166,7 @@ async def test_large_jobs_far_apart_also_make_short_pages(api: Api, monkeypatch:
     assert len(await listed(api, handler="large")) == 20
 
 
+@pytest.mark.suite("long")
 async def test_long_schedules_and_labels_count_towards_the_page_size(api: Api) -> None:
     labels = {f"label-{number}": "v" * 200 for number in range(32)}
     lists = [f"{','.join(map(str, range(60)))} {hour} * * *" for hour in range(24)]
@@ -179,6 +180,7 @@ async def test_long_schedules_and_labels_count_towards_the_page_size(api: Api) -
     assert shown.ByteSize() < 3 * 1024 * 1024
 
 
+@pytest.mark.suite("long")
 async def test_paging_lists_each_lasting_job_once_while_others_are_created_and_deleted(api: Api) -> None:
     staying = set(await create(api, *[job("stays")] * (BATCH_MAX_JOBS // 2)))
     leaving = await create(api, *[job("goes")] * (BATCH_MAX_JOBS // 2))

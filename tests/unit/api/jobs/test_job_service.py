@@ -80,6 +80,7 @@ async def test_without_a_request_id_a_repetition_is_another_job(api: Api) -> Non
     assert (await create(api, one_off())).job.id != (await create(api, one_off())).job.id
 
 
+@pytest.mark.suite("long")
 async def test_a_thousand_creates_with_one_key_make_one_job(api: Api) -> None:
     responses = await asyncio.gather(*(create(api, one_off(), "key") for _ in range(1_000)))
     assert {response.job.id for response in responses} == {1}
@@ -204,6 +205,7 @@ async def test_a_batch_of_a_wrong_size_is_refused(api: Api, count: int) -> None:
     assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "jobs")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("count", "job"),
     [

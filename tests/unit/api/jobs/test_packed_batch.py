@@ -38,6 +38,7 @@ def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.Create
     return create
 
 
+@pytest.mark.suite("long")
 def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
     rng = random.Random(1)
     one, other = Node(tmp_path / "one"), Node(tmp_path / "other")

@@ -127,6 +127,7 @@ def test_rows_of_level_1_are_counted_in_steps_while_they_change(node: Node) -> N
     assert len(values(node, "job_awaited_run_timestamp_seconds")) == 4
 
 
+@pytest.mark.suite("long")
 def test_many_names_make_at_most_a_thousand_series_and_the_worst_queue_is_among_them(node: Node) -> None:
     calls = CallMeters()
     for name in (f"n{number}" for number in range(199, 99, -1)):

@@ -67,6 +67,7 @@ def threads(monkeypatch: pytest.MonkeyPatch) -> set[threading.Thread]:
     return found
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("page_cost", [1, search_page.PAGE_MAX_COST])
 async def test_a_job_is_found_by_what_its_sender_knows(
     client: Client, monkeypatch: pytest.MonkeyPatch, threads: set[threading.Thread], page_cost: int

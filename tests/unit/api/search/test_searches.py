@@ -140,6 +140,7 @@ async def test_the_short_history_has_runs_and_skips(api: Api) -> None:
     assert " Xs+. " in await asyncio.to_thread(CommandLine(api.address).text, "job", "list")
 
 
+@pytest.mark.suite("long")
 async def test_long_errors_make_pages_short(api: Api) -> None:
     async with Client([api.address]) as client:
         await client.create_many([JobSpec("h", run_at=START)] * 700)

@@ -84,6 +84,7 @@ async def test_a_pause_suspends_a_run_that_has_started(api: Api, sdk: Client) ->
     assert run_all(api) == [("load", 60), ("mail", 60)]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("root", [{"every": MINUTE}, {"delay": MINUTE}])
 async def test_a_cancel_in_many_steps_starts_no_all_done_node(api: Api, sdk: Client, root: dict[str, Any]) -> None:
     more = [replace(etl().nodes[2], name=f"n{number}", depends_on=["extract"]) for number in range(1_100)]

@@ -46,6 +46,7 @@ def run(api: Api, *, fail: bool = False) -> list[int]:
     return list(leased.jobs)
 
 
+@pytest.mark.suite("long")
 async def test_a_workflow_may_be_as_large_as_a_batch(api: Api) -> None:
     payload = bytes(200 * 1024)
     created = await create(api, *[node(f"n-{number}", payload=payload) for number in range(20)])
@@ -273,6 +274,7 @@ async def test_a_repeated_request_creates_one_workflow(api: Api) -> None:
         assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
+@pytest.mark.suite("long")
 async def test_10_000_nodes_are_created_at_once(api: Api) -> None:
     nodes = [node("top"), *(node(f"n{number}", "top") for number in range(1, 10_000))]
     created = await create(api, *nodes)

@@ -79,6 +79,7 @@ def test_two_applications_share_no_names() -> None:
     assert shop.names.lease_handler != other.names.lease_handler
 
 
+@pytest.mark.suite("long")
 def test_only_a_running_beat_loads_grpc() -> None:
     check = "import sys, raftsched.celery.transport; assert 'grpc' not in sys.modules"
     subprocess.run([sys.executable, "-c", check], check=True)

@@ -85,6 +85,7 @@ def comparable(times: list[datetime], zone: ZoneInfo, end: datetime) -> list[dat
     return [one for one in times if one <= end and offset(one - HOUR, zone) == offset(one, zone)]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seeds", [range(80), pytest.param(range(80, 5_000), marks=pytest.mark.soak)], ids=str)
 def test_a_generated_crontab_ticks_when_celery_would_run_it(seeds: range) -> None:
     # Celery gets the cluster's tz database, because the system's may have another version.

@@ -208,6 +208,7 @@ SCRAPS = st.sampled_from(
 )
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=120)
 @given(st.lists(st.tuples(st.integers(0, 1_000), st.integers(0, 6), SCRAPS), min_size=1, max_size=3))
 def test_a_randomly_mutated_file_is_parsed_or_refused(edits: list[tuple[int, int, str]]) -> None:

@@ -10,6 +10,7 @@ from tests.waiting import until
 pytestmark = pytest.mark.cluster
 
 
+@pytest.mark.suite("long")
 def test_one_command_runs_similar_failures_again(cli: CommandLine) -> None:
     place = ("--namespace", "bulk-similar")
     for words in ("timeout after 3 s", "timeout after 17 s", "disk is full"):

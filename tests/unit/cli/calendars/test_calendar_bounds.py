@@ -76,6 +76,7 @@ def test_a_file_past_a_limit_is_refused(head: str, part: str, times: int, cause:
         read(head + part * times + ("END:VCALENDAR" if head.startswith("BEGIN") else ""))
 
 
+@pytest.mark.suite("long")
 def test_ranges_that_repeat_each_other_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.cli.calendars.content._MAX_LISTED_DAYS", 1_000_000)
     with pytest.raises(ValueError, match="1,000,000 listed days"):

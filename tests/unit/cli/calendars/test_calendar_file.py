@@ -148,6 +148,7 @@ def test_hours_are_exact_and_days_follow_the_clocks(properties: str, hours: list
     assert [(end - start).total_seconds() / 3600 for start, end in windows] == hours
 
 
+@pytest.mark.suite("long")
 def test_a_line_may_be_folded_anywhere() -> None:
     zone_lines = (
         "BEGIN:VTIMEZONE\nTZID:Zürich und Umgebung\n"

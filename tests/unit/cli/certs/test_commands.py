@@ -87,6 +87,7 @@ def test_a_ca_rotation_finishes_only_when_the_new_ca_signed_all_certificates(cer
     assert "no CA" in certs.run("renew", "client").stderr
 
 
+@pytest.mark.suite("long")
 def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, tmp_path: Path) -> None:
     ca = make_certificate(tmp_path / "authority", "DNS:ca")
     for made in (ca, make_certificate(tmp_path / "node", "IP:127.0.0.1", ca)):

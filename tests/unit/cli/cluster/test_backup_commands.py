@@ -18,6 +18,7 @@ from raftsched.store.meta.meta_rows import StateRow
 from tests.unit.cli.cluster.backup_support import backup_of
 
 
+@pytest.mark.suite("long")
 def test_a_terminated_backup_leaves_no_file(tmp_path: Path) -> None:
     program = (
         "import pathlib, signal; from raftsched.cli.cluster.backup_commands import write_backup;"

@@ -104,6 +104,7 @@ def test_the_only_given_node_makes_the_backup_even_if_it_leads(nodes: list[Node]
     assert backup(tmp_path / "b", nodes, "--node", nodes[0].address) == nodes[0].address
 
 
+@pytest.mark.suite("long")
 def test_a_concurrent_backup_does_not_overwrite_a_finished_one(nodes: list[Node], tmp_path: Path) -> None:
     file, slow = tmp_path / "b", nodes[1]
     slow.may_respond.clear()

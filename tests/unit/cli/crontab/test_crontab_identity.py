@@ -109,6 +109,7 @@ def test_a_random_minute_stays_until_its_range_changes() -> None:
     assert 20 <= int(one.spec.cron.split()[0]) <= 29
 
 
+@pytest.mark.suite("long")
 def test_thousands_of_like_lines_are_matched() -> None:
     lines = [f"@daily x {number}" for number in range(2_000)]
     plan = edited("|".join(lines), "|".join(["A=1", *reversed(lines)]))

@@ -317,6 +317,7 @@ def sandbox(tmp_path: Path) -> Path:
     return root
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 @pytest.mark.parametrize("name", sorted(name for name, lines in LINES.items() if lines))
 def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: str) -> None:

@@ -70,6 +70,7 @@ def installed(file: Path, root: Path) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.suite("long")
 def test_a_host_runs_its_jobs_with_its_secrets_and_no_other_host_reads_them(site: Site, tmp_path: Path) -> None:
     site.add("db1", tmp_path / "db1.host")
     written = installed(tmp_path / "db1.host", tmp_path)
@@ -121,6 +122,7 @@ def test_an_invalid_secrets_file_stops_the_installation(site: Site, tmp_path: Pa
     assert (done.exit_code, "secrets.env: line 2" in done.output) == (2, True)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(own_account().uid != 0, reason="only root can give files away")
 def test_another_user_gets_the_session_records_but_not_the_target_of_a_link(tmp_path: Path) -> None:
     (record := tmp_path / "var/lib/raftsched-host/sessions/record").mkdir(parents=True)

@@ -1,5 +1,7 @@
 """Overlap, catch-up and the occurrence record from the command line."""
 
+import pytest
+
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
@@ -53,6 +55,7 @@ def test_the_history_shows_the_newest_skips_where_there_are_more(cli: CommandLin
     cli.text("job", "delete", job)
 
 
+@pytest.mark.suite("long")
 def test_an_empty_history_says_whether_retention_has_emptied_it(cli: CommandLine) -> None:
     create = ("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", '{"command": "true"}')
     job = str(cli.document(*create, "--cron", "@yearly", "--keep-for", "1s")["id"])

@@ -40,6 +40,7 @@ def test_a_create_and_a_replay_wait_for_their_run(cli: CommandLine, tmp_path: Pa
     assert cli.text("dead-letter", "replay", str(again["replayed_as"]), "--wait").endswith("is SUCCEEDED\n")
 
 
+@pytest.mark.suite("long")
 def test_a_create_waits_while_an_upstream_is_replayed(
     cli: CommandLine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -91,6 +92,7 @@ def test_a_cancel_waits_until_the_handler_has_stopped(cli: CommandLine) -> None:
     assert cli.text("execution", "cancel", execution, "--wait") == f"execution {execution} is cancelled\n"
 
 
+@pytest.mark.suite("long")
 @both_ends
 def test_a_workflow_waits_for_its_last_node(cli: CommandLine, code: int) -> None:
     def file(**schedule: str) -> bytes:

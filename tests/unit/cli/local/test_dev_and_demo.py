@@ -19,6 +19,7 @@ from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "raftsched.cli.main", "demo", "--data", str(tmp_path / "demo")]
@@ -101,6 +102,7 @@ def gone(pids: list[int]) -> bool:
     return not any(Path(f"/proc/{pid}").exists() for pid in pids)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 def test_dev_runs_jobs_and_ends_everything_on_ctrl_c(dev: Dev) -> None:
     cli = CommandLine(f"127.0.0.1:{dev.port + 1}")
@@ -116,6 +118,7 @@ def test_dev_runs_jobs_and_ends_everything_on_ctrl_c(dev: Dev) -> None:
     assert gone(dev.pids)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 def test_dev_exits_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
     os.kill(dev.pids[1], signal.SIGKILL)
@@ -124,6 +127,7 @@ def test_dev_exits_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
     assert gone(dev.pids)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 @pytest.mark.parametrize("dev", [["--nodes", "1"]], ids=["one node"], indirect=True)
 def test_dev_says_at_once_which_ports_the_cluster_of_a_directory_has(dev: Dev) -> None:
@@ -147,6 +151,7 @@ def test_dev_says_that_a_directory_cannot_be_used(tmp_path: Path) -> None:
     assert "--data" in result.stderr
 
 
+@pytest.mark.suite("long")
 def test_dev_names_a_port_that_is_taken_before_it_starts_anything(tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftsched.cli.local.processes import Child, stop_children
 
 
@@ -11,6 +13,7 @@ def test_stopping_a_worker_during_startup_counts_as_a_clean_exit(tmp_path: Path)
     assert stop_children([worker], grace_s=60.0) == []
 
 
+@pytest.mark.suite("long")
 def test_a_process_that_fails_is_named_with_its_status_and_log(tmp_path: Path) -> None:
     worker = Child("worker", ["worker", "no module"], tmp_path / "worker.log")
     worker.start()

@@ -70,6 +70,7 @@ def test_names_are_spelled_as_browsers_send_them(tmp_path: Path) -> None:
     assert (http.url, http.hosts) == ("https://a.example", ("b.example", "xn--bro-hoa.example"))
 
 
+@pytest.mark.suite("long")
 def test_clients_workers_and_commands_do_not_load_the_http_library() -> None:
     program = "import sys; from raftsched import Client, Worker; from raftsched.cli.main import main;"
     program += "main(['--help'], standalone_mode=False); sys.exit('aiohttp' in sys.modules)"

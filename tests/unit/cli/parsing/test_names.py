@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.local.processes import free_ports
@@ -27,6 +28,7 @@ def test_every_parameter_for_a_job_or_a_workflow_takes_a_name() -> None:
                 assert "namespace" in [other.name for other in command.params], path
 
 
+@pytest.mark.suite("long")
 def test_a_name_is_found_in_its_namespace(cli: CommandLine) -> None:
     here = ("--namespace", "names")
     job = cli.document(*YEARLY, "--name", "nightly", *here)["id"]
@@ -81,6 +83,7 @@ def test_names_are_completed_from_the_cluster(cli: CommandLine) -> None:
     assert completions(f"127.0.0.1:{free_ports(1)[0]}", "why ta") == []
 
 
+@pytest.mark.suite("long")
 def test_the_manuals_line_sets_up_bash() -> None:
     manual = (Path(__file__).parents[4] / "docs/command-line.md").read_text()
     (line,) = (line for line in manual.splitlines() if "bash_source" in line)

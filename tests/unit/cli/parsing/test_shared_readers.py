@@ -87,6 +87,7 @@ def test_a_window_that_ends_with_a_bare_date_gets_a_warning() -> None:
         read_window("now", "2030-12-24", UTC)
 
 
+@pytest.mark.suite("long")
 @settings(SEEDED, max_examples=200)
 @given(JUMBLES, JUMBLES)
 def test_any_text_is_read_or_refused(text: str, other: str) -> None:

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -22,6 +23,7 @@ def test_colours_and_progress_bars_reach_only_a_terminal() -> None:
     assert converted([WRITTEN], is_terminal=False) == f"red\n100%\n{ESCAPED}end\\x1b[\n"
 
 
+@pytest.mark.suite("long")
 @given(st.lists(st.text("\x1b[];01mKH\r\né\x07", max_size=6), max_size=8), st.booleans())
 def test_cuts_change_nothing_and_let_nothing_else_through(parts: list[str], is_terminal: bool) -> None:
     text = converted(parts, is_terminal=is_terminal)

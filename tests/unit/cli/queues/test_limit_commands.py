@@ -57,6 +57,7 @@ def test_a_job_is_registered_with_a_concurrency_key(cli: CommandLine) -> None:
     assert "concurrency key" in cli.text("job", "get", str(job["id"]))
 
 
+@pytest.mark.suite("long")
 def test_a_rate_throttled_execution_runs_once_the_limit_allows(cli: CommandLine) -> None:
     """The worker stays idle throughout, so the node itself must retry the lease once the rate limit allows it."""
     cli.document("limit", "put", "tenant", "slowly", "--rate", "4", "--burst", "1")

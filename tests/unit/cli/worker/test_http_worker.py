@@ -76,6 +76,7 @@ def run(client: SyncClient, order: dict[str, Any], *, to: str = QUEUE, retry: Re
     return client.get_execution(ended.id)
 
 
+@pytest.mark.suite("long")
 def test_the_request_describes_the_execution_and_the_response_is_the_result(client: SyncClient) -> None:
     execution = run(client, {"status": 201})
     headers = json.loads(client.get_result(execution.id))

@@ -65,6 +65,7 @@ def assert_released(execution: Execution) -> None:
     assert (attempt.outcome, attempt.error_class, execution.lost_leases) == ("SNOOZED", "raftsched.Shutdown", 0)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("options", [(), pytest.param(("--reload",), marks=pytest.mark.soak)])
 def test_every_kind_of_handler_sees_the_drain(queue: Queue, options: tuple[str, ...]) -> None:
     jobs = [queue.send(handler) for handler in ("async", "thread", "process")]
@@ -73,6 +74,7 @@ def test_every_kind_of_handler_sees_the_drain(queue: Queue, options: tuple[str, 
     assert [queue.execution(job).progress.value for job in jobs] == [True] * 3
 
 
+@pytest.mark.suite("long")
 def test_handlers_that_outlast_the_grace_are_released_with_their_progress_and_output(queue: Queue) -> None:
     jobs = [queue.send(f"endless.{kind}") for kind in ("async", "thread", "process")]
     with queue.worker(APP, "--grace", "1ms"):
@@ -101,6 +103,7 @@ def test_an_http_request_is_released(queue: Queue) -> None:
     assert_released(queue.execution(job))
 
 
+@pytest.mark.suite("long")
 def test_a_process_is_recycled_at_either_limit_and_no_job_fails(queue: Queue) -> None:
     with queue.worker(APP, "--max-jobs-per-process", "3", "--max-memory", "200MiB"):
         done = [queue.succeeded(queue.send("leak", leaked_mib)) for leaked_mib in (1, 1, 1, 1, 200, 1)]
@@ -154,6 +157,7 @@ def test_a_task_that_is_defined_late_gets_its_queue_and_its_schedule(queue: Queu
         assert ran.wait(DEADLINE_S)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(("calendars", "output"), [([], "nightly: created\n"), (["unknown"], "")])
 def test_register_schedules_exits_and_fails_if_it_cannot_register(
     queue: Queue, tmp_path: Path, calendars: list[str], output: str
@@ -167,6 +171,7 @@ def test_register_schedules_exits_and_fails_if_it_cannot_register(
     assert (ended.stdout, ended.returncode == 0) == (output, bool(output))
 
 
+@pytest.mark.suite("long")
 def test_pid_1_ends_at_sigterm_while_it_imports_the_application(tmp_path: Path) -> None:
     unshare = ["unshare", "--map-root-user", "--pid", "--kill-child"]
     if not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:

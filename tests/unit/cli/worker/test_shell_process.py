@@ -329,6 +329,7 @@ def test_another_user_is_refused_unless_root(monkeypatch: pytest.MonkeyPatch) ->
         account_for("root")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(os.geteuid() != 0, reason="not running as root, which a job under another user needs")
 async def test_root_becomes_the_user_with_its_groups_only() -> None:
     entry = pwd.getpwnam("nobody")
@@ -338,6 +339,7 @@ async def test_root_becomes_the_user_with_its_groups_only() -> None:
     assert end.output_tail.decode().split() == [str(entry.pw_uid), str(entry.pw_gid), "nobody"]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.skipif(os.geteuid() != 0, reason="not running as root, which a job under another user needs")
 def test_a_user_this_machine_does_not_know_is_refused() -> None:
     with pytest.raises(UserRefused, match="no user no-such-user on this machine"):

@@ -61,6 +61,7 @@ def host(cli: CommandLine, tmp_path: Path) -> Iterator[Host]:
         worker.wait()
 
 
+@pytest.mark.suite("long")
 def test_an_at_most_once_command_outlives_its_worker_and_then_frees_its_job(host: Host) -> None:
     first, job = host.start_worker(), host.send(GATED, at_most_once=True)
     host.command()
@@ -73,6 +74,7 @@ def test_an_at_most_once_command_outlives_its_worker_and_then_frees_its_job(host
     assert (host.directory / "ends").read_text() == "\n"
 
 
+@pytest.mark.suite("long")
 def test_a_restart_lets_the_command_finish_in_the_background(host: Host) -> None:
     parent, job = host.start_worker("--drain-in-background", "--grace=1h"), host.send(GATED)
     host.command()

@@ -50,6 +50,7 @@ def collector() -> Iterator[Collector]:
     server.stop(None).wait()
 
 
+@pytest.mark.suite("long")
 def test_a_trace_leads_from_the_caller_through_each_attempt_into_the_handler(
     cli: CommandLine, collector: Collector, tmp_path: Path
 ) -> None:
@@ -101,6 +102,7 @@ def test_a_worker_without_traces_passes_a_valid_context_on(
         assert client.wait_result(client.get(created.job.id, linearizable=True), DEADLINE_S).decode().strip() == seen
 
 
+@pytest.mark.suite("long")
 def test_a_worker_without_traces_does_not_import_the_library() -> None:
     program = "import sys, raftsched.cli.worker.command; sys.exit('opentelemetry' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

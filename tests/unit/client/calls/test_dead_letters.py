@@ -45,6 +45,7 @@ async def test_the_leader_removes_history_past_its_max_age(node: str) -> None:
             await client.get(job.id, linearizable=True)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("batch", [50, pytest.param(execution_calls.BATCH_REPLAYS, marks=pytest.mark.soak)])
 async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent(
     node: str, batch: int, monkeypatch: pytest.MonkeyPatch

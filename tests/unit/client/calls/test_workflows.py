@@ -86,6 +86,7 @@ async def test_a_step_sees_the_outcome_of_every_upstream(node: str) -> None:
     assert ran == ["good", "bad"]
 
 
+@pytest.mark.suite("long")
 async def test_results_are_passed_to_downstream_steps(node: str) -> None:
     worker = Worker([node], queues=["flow"], processes=1)
     seen: dict[str, Any] = {}

@@ -83,6 +83,7 @@ def test_only_a_subclass_accepts_new_attributes() -> None:
     assert big.colour == 2
 
 
+@pytest.mark.suite("long")
 def test_importing_the_sdk_compiles_the_methods_of_few_classes() -> None:
     program = """if True:
         import dataclasses, inspect

@@ -194,6 +194,7 @@ def test_policies_accept_seconds() -> None:
     assert Retention(60).max_age == Worker(grace=60).grace == timedelta(minutes=1)
 
 
+@pytest.mark.suite("long")
 def test_defining_tasks_does_not_import_pydantic() -> None:
     program = "import sys, tests.unit.client.tasks.shop; sys.exit('pydantic' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)

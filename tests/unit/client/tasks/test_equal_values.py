@@ -61,6 +61,7 @@ def check_generated_type(seed: int, outcomes: Counter[str]) -> None:
             assert has_equal_arguments(ours, spec.payload.rules, theirs) == (comparable(value) == comparable(other))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seeds", [range(150), pytest.param(range(150, 5_000), marks=pytest.mark.soak)], ids=len)
 def test_values_of_generated_types_arrive_equal_or_are_refused(seeds: range) -> None:
     outcomes: Counter[str] = Counter()

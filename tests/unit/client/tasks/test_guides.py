@@ -65,6 +65,7 @@ async def test_words_are_counted(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert capsys.readouterr().out == f"{page.as_uri()} has 3 words\n"
 
 
+@pytest.mark.suite("long")
 async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it() -> None:
     program = tutorial("slow_sum")
     script = await asyncio.create_subprocess_exec(
@@ -75,6 +76,7 @@ async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it
         assert await program["add"].sent(int(output.split()[1])).aresult(DEADLINE_S) == 5
 
 
+@pytest.mark.suite("long")
 async def test_the_fastapi_page_serves_exports_through_two_lifespans(tokens: Tokens) -> None:
     routes, _, with_worker = code_blocks(ROOT / "docs" / "fastapi.md", "python")
     shop: dict[str, Any] = {"__name__": "shop"}

@@ -186,6 +186,7 @@ def test_a_sender_that_cannot_defer_a_schedule_is_not_bypassed() -> None:
         digest.using(sender=Collected()).unschedule("a")
 
 
+@pytest.mark.suite("long")
 def test_a_tick_that_jitter_has_fired_early_does_not_run_again_under_its_name(cluster: LocalCluster) -> None:
     ticks: list[datetime] = []
 
@@ -289,6 +290,7 @@ def test_the_role_application_changes_the_schedules_of_its_own_namespace(monkeyp
         assert [job.name for job in cluster.jobs() if job.state is JobState.SCHEDULED] == ["digest@b"]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.cluster
 async def test_a_run_on_a_node_changes_restarts_and_removes_its_schedule(address: str) -> None:
     remote = Worker([address], namespace="own-schedule", queues=["own-schedule"], send_timeout=DEADLINE_S)

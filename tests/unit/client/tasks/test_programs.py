@@ -57,6 +57,7 @@ def assert_has_only_own_data(event: dict[str, Any], *, logs_are_breadcrumbs: boo
     assert (f"pooled-job-{job}" in event["tags"]) == (handler == "async" and errors != ["RunTimeout"])
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("setup", ["plain", "errors"])
 def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> None:
     done = run(Path(__file__).with_name("script_with_sentry.py"), setup)
@@ -86,6 +87,7 @@ def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> Non
     assert "Exception in callback" not in done.stderr
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     "forks",
     [["ctypes.PyDLL(None).fork"], ["os.fork"], ["ctypes.PyDLL(None).fork", "os.fork", "os.fork"]],
@@ -116,6 +118,7 @@ def test_tasks_are_sent_on_both_sides_of_a_fork(forks: list[str]) -> None:
         assert {client.get(int(job_id), linearizable=True).handler for job_id in job_ids} == {"web.work"}
 
 
+@pytest.mark.suite("long")
 def test_a_child_inherits_no_lock_from_a_thread_that_encodes_arguments() -> None:
     Path("web.py").write_text("""if True:
         import os, threading
@@ -146,6 +149,7 @@ def test_a_child_inherits_no_lock_from_a_thread_that_encodes_arguments() -> None
     assert run("web.py").stdout == "free\n"
 
 
+@pytest.mark.suite("long")
 def test_a_child_sends_although_it_was_forked_during_the_imports_of_a_first_send() -> None:
     Path("web.py").write_text(f"""if True:
         import faulthandler, os, sys, threading
@@ -176,6 +180,7 @@ def test_a_child_sends_although_it_was_forked_during_the_imports_of_a_first_send
     assert done.stdout.isdigit(), done.stderr
 
 
+@pytest.mark.suite("long")
 def test_a_worker_reloads_and_outlives_a_broken_file() -> None:
     source = "from raftsched.client import Worker\napp = Worker(queues=['reload'])\napp.task(name='v')(lambda: {})\n"
     module, log = Path("versions.py"), Path("log")

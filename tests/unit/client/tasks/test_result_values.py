@@ -22,6 +22,7 @@ def pass_on(context: Context, _payload: bytes) -> object:
     return context.get_upstream_value("first")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("mode", ["thread", "process"])
 async def test_a_value_passes_through_a_workflow_unchanged(address: str, mode: str) -> None:
     queue = f"values-{mode}"

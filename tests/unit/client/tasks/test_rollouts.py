@@ -170,6 +170,7 @@ class Model:
                     self.dormant[name] = was
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 40))
 async def test_generated_rollouts_follow_the_model_and_run_each_tick_once(fleet: Fleet, seed: int) -> None:
     rng, model, due = random.Random(seed), Model(), list[tuple[str, int]]()
@@ -365,6 +366,7 @@ async def test_a_worker_that_arrives_during_a_removal_keeps_its_schedule(
     assert [one.action async for one in fleet.client.audit()] == ["job.create"]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("application", ["shop", DERIVED])
 async def test_voting_workers_beside_declaring_ones_flip_nothing(fleet: Fleet, application: str) -> None:
     code: Code = {"shop.a": 1, "shop.b": 1, "shop.c": None}
@@ -402,6 +404,7 @@ async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
     assert (await fleet.client.get("a")).state is JobState.SCHEDULED
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("updates", [0, 101])
 async def test_a_pause_outlasts_a_removal_by_an_earlier_release(fleet: Fleet, updates: int) -> None:
     await fleet.client.apply([JobSpec("a", name="a", every=EVERY_S)], application="tasks.shop")
@@ -563,6 +566,7 @@ async def test_changes_need_the_callers_rights_and_are_audited(fleet: Fleet) -> 
         assert records == [("job.update", "ed"), ("job.create", "ed")]
 
 
+@pytest.mark.suite("long")
 async def test_stopped_versions_are_forgotten(fleet: Fleet) -> None:
     job = await fleet.client.create("h", every=60)
     for number in range(STOPPED_MAX + 3):

@@ -59,6 +59,7 @@ def schedules(client: SyncClient) -> dict[str, Any]:
     return {job.name: job.cron or job.every for job in client.list(state=JobState.SCHEDULED, linearizable=True)}
 
 
+@pytest.mark.suite("long")
 async def test_a_task_runs_in_a_thread_a_process_or_on_the_loop(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shop.app, "addresses", (address,))
     with shop.app.client:

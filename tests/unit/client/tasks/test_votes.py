@@ -174,6 +174,7 @@ class Rollouts:
         assert ran == {task: RUNS_IN_TWO_MINUTES[kind] for task, kind in running.items()}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 40, first=1))
 def test_generated_rollouts_end_with_the_schedules_of_the_remaining_workers(
     cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, seed: int
@@ -186,6 +187,7 @@ def test_generated_rollouts_end_with_the_schedules_of_the_remaining_workers(
         rollouts.end()
 
 
+@pytest.mark.suite("long")
 def test_workers_side_by_side_keep_every_tick_and_flip_nothing(cluster: LocalCluster) -> None:
     old, new = {"shop.a": "seldom", "shop.b": "seldom"}, {"shop.a": "often", "shop.c": "seldom"}
     workers = [start("shop", old), start("shop", new)]
@@ -199,6 +201,7 @@ def test_workers_side_by_side_keep_every_tick_and_flip_nothing(cluster: LocalClu
     assert ran == {"shop.a": 4, "shop.b": 2, "shop.c": 2}
 
 
+@pytest.mark.suite("long")
 def test_the_number_of_writes_does_not_grow_with_the_number_of_workers(cluster: LocalCluster) -> None:
     old, new = ([start("shop", {"shop.a": kind}) for _ in range(5)] for kind in ("seldom", "often"))
     before = writes(cluster)
@@ -311,6 +314,7 @@ def test_a_schedule_that_has_reached_its_end_does_not_start_again(cluster: Local
     assert cluster.advance(180) == []
 
 
+@pytest.mark.suite("long")
 def test_an_editor_of_one_namespace_and_queue_suffices(cluster: LocalCluster) -> None:
     admin = cluster.client.create_token("admin", Role.ADMIN).token
     editor, worker = (

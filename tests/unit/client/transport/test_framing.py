@@ -52,6 +52,7 @@ calls = st.tuples(
 )
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=15, derandomize=True, deadline=None)
 @given(st.lists(calls, max_size=6), st.sampled_from([7, 1 << 20]), st.sampled_from([1_000, 1 << 20]), st.booleans())
 def test_requests_and_responses_arrive_whole(

@@ -21,6 +21,7 @@ async def output_of(directory: Path, node: JobsNode, source: str) -> list[str]:
         return script.out.splitlines()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("before_import", "after_import"),
     [("monkey.patch_all()", ""), ("", "monkey.patch_all()"), ("monkey.patch_all(thread=False)", "")],
@@ -105,6 +106,7 @@ async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
         assert await output_of(tmp_path, node, source) == ["3", "refused"]
 
 
+@pytest.mark.suite("long")
 async def test_a_fork_after_close_waits_for_grpc_to_shut_down(tmp_path: Path) -> None:
     """gRPC shuts down in background threads. A child forked before they exit hangs only sometimes, hence the loop."""
     source = """

@@ -62,6 +62,7 @@ def test_the_timeout_of_a_signal_handler_ends_a_send_between_its_waits(node: str
     assert note.send().job_id
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("step", ["codec.Codec", "target.host_and_port"])
 async def test_a_child_sends_although_a_thread_of_its_parent_was_in_its_first_send(tmp_path: Path, step: str) -> None:
     source = f"""

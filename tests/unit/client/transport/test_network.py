@@ -68,6 +68,7 @@ async def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.Monkey
         assert proxy.connections == 0
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("kind", [channels.ChannelPool, sockets.SocketPool])
 async def test_a_request_that_no_node_would_read_is_refused_before_it_is_sent(kind: type[failover.NodePool]) -> None:
     request = job_pb2.CreateJobRequest(job=job_pb2.Job(payload=bytes(MAX_MESSAGE_BYTES)))

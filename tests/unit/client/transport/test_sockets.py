@@ -67,6 +67,7 @@ def send(request: pytest.FixtureRequest):
     return lambda task, *arguments: task.asend(*arguments)
 
 
+@pytest.mark.suite("long")
 async def test_a_send_and_its_result_start_no_thread_and_import_no_grpc(tmp_path: Path, node: str) -> None:
     source = """
         import contextlib, os, sys

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.unit.client.programs import WORKER_COMMAND, program
 from tests.unit.client.scripted_cluster import ScriptedCluster
 
@@ -18,6 +20,7 @@ SOURCE = """
 """
 
 
+@pytest.mark.suite("long")
 async def test_sighup_at_the_start_and_during_an_execution_ends_nothing(tmp_path: Path) -> None:
     source = SOURCE.format(at_import="signal.raise_signal(signal.SIGHUP)")
     async with ScriptedCluster() as cluster, program(tmp_path, cluster.addresses, source, WORKER_COMMAND) as worker:
@@ -29,6 +32,7 @@ async def test_sighup_at_the_start_and_during_an_execution_ends_nothing(tmp_path
         assert "SIGHUP: reading the TLS files again" in worker.err
 
 
+@pytest.mark.suite("long")
 async def test_the_applications_own_handler_stays(tmp_path: Path) -> None:
     source = SOURCE.format(at_import="signal.signal(signal.SIGHUP, lambda *_: os.write(1, b'own'))")
     async with ScriptedCluster() as cluster, program(tmp_path, cluster.addresses, source, WORKER_COMMAND) as worker:

@@ -159,6 +159,7 @@ async def facts_of_mix(seed: int) -> dict[int, set[tuple[object, ...]]]:
         return mix.facts
 
 
+@pytest.mark.suite("long")
 async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -38,6 +38,7 @@ async def run_parents(node: str, queue: str, endings: dict[str, list[str]]) -> N
             await serving
 
 
+@pytest.mark.suite("long")
 async def test_a_handler_cannot_swallow_its_wait(node: str, caplog: pytest.LogCaptureFixture) -> None:
     endings = ["raise", "return", "error", "spawn", "cancel"]
     await run_parents(node, "swallowed", {"thread": endings, "process": [*endings, "exit"], "async": endings[:2]})

@@ -154,6 +154,7 @@ async def test_sigterm_lets_handlers_end() -> None:
         assert len(cluster.all_messages("goodbye")) == 1
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("handler", ["waits-for-thread", "ignores-cancel"])
 async def test_a_handler_that_does_not_end_does_not_keep_the_process_from_ending(handler: str) -> None:
     async with ScriptedCluster() as cluster:

@@ -60,6 +60,7 @@ def cancel(connection: Connection, entry: Entry, reason: worker_pb2.CancelReason
     connection.send(cancel_execution=message)
 
 
+@pytest.mark.suite("long")
 async def test_a_process_is_reused_and_reports_how_it_failed(tmp_path: Path) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
@@ -82,6 +83,7 @@ async def test_a_process_is_reused_and_reports_how_it_failed(tmp_path: Path) -> 
         assert died.errors == ["the handler's process ended with exit code 3"]
 
 
+@pytest.mark.suite("long")
 async def test_a_process_is_killed_when_its_lease_is_lost_and_none_outlives_the_worker(tmp_path: Path) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=2)
@@ -124,6 +126,7 @@ async def test_a_command_ends_with_a_process_that_something_else_kills(tmp_path:
             await cluster.until(lambda: has_ended(int((tmp_path / "command").read_text())))
 
 
+@pytest.mark.suite("long")
 async def test_a_handler_in_a_process_may_use_a_pool_of_processes() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
@@ -134,6 +137,7 @@ async def test_a_handler_in_a_process_may_use_a_pool_of_processes() -> None:
         assert (entry.state, entry.errors) == ("SUCCEEDED", [])
 
 
+@pytest.mark.suite("long")
 async def test_a_process_exit_is_detected_even_if_its_child_keeps_the_pipe_open() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
@@ -171,6 +175,7 @@ async def test_an_execution_waiting_for_a_process_counts_as_unstarted_and_is_rel
             assert not any(entry.started for entry in entries[1:])
 
 
+@pytest.mark.suite("long")
 async def test_an_execution_waiting_for_a_process_starts_when_one_is_free_but_not_during_a_drain(
     tmp_path: Path,
 ) -> None:
@@ -202,6 +207,7 @@ async def test_a_worker_with_only_process_handlers_grants_one_credit_per_process
             assert [credit.total for credit in cluster.all_messages("credit")] == [3]
 
 
+@pytest.mark.suite("long")
 async def test_a_script_that_runs_its_worker_unguarded_has_working_processes_too() -> None:
     """Each handler process imports the script again."""
     async with ScriptedCluster() as cluster:
@@ -216,6 +222,7 @@ async def test_a_script_that_runs_its_worker_unguarded_has_working_processes_too
             await worker.wait()
 
 
+@pytest.mark.suite("long")
 async def test_a_process_that_ended_while_nothing_ran_in_it_fails_no_execution(tmp_path: Path) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
@@ -241,6 +248,7 @@ async def test_a_handler_can_terminate_what_it_has_started() -> None:
         threads.close()
 
 
+@pytest.mark.suite("long")
 async def test_a_process_killed_just_after_its_outcome_is_not_reused() -> None:
     threads = DaemonThreads(1, "test")
     processes = HandlerProcesses(1, threads)

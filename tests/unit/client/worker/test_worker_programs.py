@@ -38,6 +38,7 @@ EVERY_KIND = """
 """
 
 
+@pytest.mark.suite("long")
 async def test_every_failure_is_reported_the_same_in_every_handler_mode(tmp_path: Path) -> None:
     source = """
         from raftsched.client import PermanentError, Snooze
@@ -79,6 +80,7 @@ async def test_every_failure_is_reported_the_same_in_every_handler_mode(tmp_path
         assert "Logging error" not in worker.err
 
 
+@pytest.mark.suite("long")
 async def test_logs_reach_the_applications_handlers_once_and_name_their_execution(tmp_path: Path) -> None:
     source = """
         import logging.config, threading
@@ -112,6 +114,7 @@ async def test_logs_reach_the_applications_handlers_once_and_name_their_executio
     assert "runners.py" not in file
 
 
+@pytest.mark.suite("long")
 async def test_a_stopping_worker_says_what_it_waits_for_in_the_applications_format(tmp_path: Path) -> None:
     source = """
         import logging
@@ -142,6 +145,7 @@ def as_first_process() -> tuple[str, ...]:
     return command
 
 
+@pytest.mark.suite("long")
 async def test_a_containers_first_process_reaps_orphans_and_steals_no_exit_code(
     tmp_path: Path, as_first_process: tuple[str, ...]
 ) -> None:

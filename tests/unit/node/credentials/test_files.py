@@ -26,6 +26,7 @@ def days_left(credentials: Credentials) -> dict[str, int]:
     return {one.use: round((one.expires_ms / 1000 - time.time()) / 86_400) for one in credentials.status().expiries}
 
 
+@pytest.mark.suite("long")
 def test_only_the_expiry_of_the_issuing_ca_is_reported(tmp_path: Path) -> None:
     ca_directories = [make_certificate(tmp_path / f"for-{days}", "DNS:ca", days=days) for days in (1, 40, 900)]
     node = make_certificate(tmp_path / "node", "DNS:node", ca_directories[1], days=5)

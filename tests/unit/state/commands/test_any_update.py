@@ -9,8 +9,8 @@ from hypothesis.stateful import invariant, precondition, rule
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
 from raftsched.store.jobs.etag import etag_of
+from tests.soak import examples
 from tests.unit.state.support.any_command import POLICIES, AnyCommand, as_profile
-from tests.unit.state.support.examples import few_examples
 from tests.unit.state.support.machines import MINUTE_MS, create_command
 
 _ONE_OFF = bytes(4)
@@ -82,5 +82,5 @@ class AnyUpdate(AnyCommand):
         return etag_of(self.node.machine.view(), row, payloads.get(key, b""), every_ms)
 
 
-AnyUpdate.TestCase.settings = settings(max_examples=few_examples(4, soak=40), stateful_step_count=50, deadline=None)
+AnyUpdate.TestCase.settings = settings(max_examples=examples(4, soak=40), stateful_step_count=50, deadline=None)
 test_any_update_in_any_order = AnyUpdate.TestCase

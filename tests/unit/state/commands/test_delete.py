@@ -143,6 +143,7 @@ def test_a_long_history_is_removed_in_bounded_steps_after_the_job(node: Node, mo
     assert steps == 3
 
 
+@pytest.mark.suite("long")
 def test_a_hundred_jobs_with_short_histories_are_removed_quickly(node: Node) -> None:
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     jobs = node.create(100, every_ms=MINUTE_MS)

@@ -264,6 +264,7 @@ def test_nothing_goes_before_the_alarm_is_open(node: Node) -> None:
     assert not node.machine.alerts.alarms
 
 
+@pytest.mark.suite("long")
 def test_no_record_goes_for_large_values_that_are_too_young(node: Node) -> None:
     records = finish(node, 30, payload_bytes=3_000)
     budget = node.machine.view().used_bytes + 60_000
@@ -281,6 +282,7 @@ def test_a_backlog_leaves_the_history_half_of_the_budget(node: Node, successes: 
     assert len(kept(node)) == left
 
 
+@pytest.mark.suite("long")
 def test_the_loop_removes_only_the_excess_of_values_of_mixed_sizes(node: Node) -> None:
     session = node.open_session()
     for size_bytes, count in ((4 * MIB, 1), (4 * MIB, 1), (4 * MIB, 1), (60, 3_000)):

@@ -107,6 +107,7 @@ def test_late_ticks_do_not_reach_the_next_schedule_with_their_id(node: Node) -> 
     assert len(node.table("ticks")) == 4
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("seed", "rounds"), [(1, 30), *(pytest.param(seed, 50, marks=pytest.mark.soak) for seed in range(1, 12))]
 )

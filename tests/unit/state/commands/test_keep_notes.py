@@ -38,6 +38,7 @@ def test_the_next_lease_carries_the_last_progress(node: Node) -> None:
     assert dict(batch.progress) == {1: ProgressReport(value=b"5", total=9, message="é")}
 
 
+@pytest.mark.suite("long")
 def test_a_lease_carries_at_most_8_mib_of_progress(node: Node) -> None:
     session = node.open_session()
     node.create(2_500)

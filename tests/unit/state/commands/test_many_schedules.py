@@ -159,6 +159,7 @@ def enumerated(schedule: CronSchedule, after_ms: int, until_ms: int, zones: Zone
     return list(takewhile(lambda tick_ms: tick_ms <= until_ms, ticks_ms))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("jobs", [100, pytest.param(500, marks=pytest.mark.soak)])
 def test_a_new_tz_database_neither_loses_nor_doubles_a_tick(big_node: Node, jobs: int) -> None:
     node, wanted = big_node, schedules()
@@ -189,11 +190,13 @@ def big_node(tmp_path: Path) -> Iterable[Node]:
     node.machine.close()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("jobs", [20_000, pytest.param(100_000, marks=pytest.mark.soak)])
 def test_many_jobs_occur_as_50_schedules_say_when_clocks_are_set_back(big_node: Node, jobs: int) -> None:
     occurs_as_enumerated(big_node, AUTUMN, hours=3, jobs=jobs)
 
 
+@pytest.mark.suite("long")
 def test_jobs_occur_as_their_schedules_say_when_clocks_are_set_forward(big_node: Node) -> None:
     occurs_as_enumerated(big_node, SPRING, hours=4, jobs=5_000)
 

@@ -4,6 +4,7 @@ from contextlib import closing
 from pathlib import Path
 
 import psutil
+import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NameTaken
@@ -39,6 +40,7 @@ def test_long_names_that_differ_at_their_end_are_distinct(node: Node) -> None:
     assert [current_job(node, name) for name in names] == list(jobs)
 
 
+@pytest.mark.suite("long")
 def test_a_batch_of_numbered_names_writes_few_pages_of_a_large_index(node: Node) -> None:
     for batch in range(3):
         node.create(10_000, names=[f"invoice-{batch}{number:04}" for number in range(10_000)])

@@ -296,6 +296,7 @@ def test_outdated_tick_tables_are_known_after_a_restart(node: Node) -> None:
     assert node.machine.schedules_to_replace("2026b", 10) == [need]
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=examples(12), deadline=None)
 @given(
     old=st.sets(st.integers(1, 40), min_size=1),

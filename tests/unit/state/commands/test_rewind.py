@@ -290,6 +290,7 @@ def test_retention_continues_and_a_tick_whose_execution_is_removed_does_not_run_
     assert not [key for key, _ in node.table("meta") if key.startswith(rewind_rows.META_RAN_AHEAD)]
 
 
+@pytest.mark.suite("long")
 def test_the_sweep_takes_small_steps_through_restarts_and_a_second_rewind(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -106,6 +106,7 @@ class Model:
         return [(member, value) for member, (_, value, _) in listed]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 60))
 def test_generated_writes_agree_with_the_model(node: Node, tmp_path: Path, seed: int) -> None:
     rng, model, recent = random.Random(seed), Model(), []

@@ -53,6 +53,7 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
     return blocks
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 6))
 def test_fast_paths_and_the_order_of_ids_do_not_change_what_is_leased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
@@ -79,6 +80,7 @@ def test_a_lease_of_any_size_takes_consecutive_ids_however_uneven_the_tenants_ar
         node.reopen()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("most", [0, 200])
 def test_executions_beyond_the_limit_on_mixed_ranges_keep_their_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, most: int

@@ -103,6 +103,7 @@ def history(node: Node, seed: int, rises_at: int) -> list[object]:
     return [*seen, events(node)]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     "seed", [seed if seed in (0, 3, 6) else pytest.param(seed, marks=pytest.mark.soak) for seed in range(8)]
 )

@@ -28,6 +28,7 @@ def table_bytes(node: Node, name: str) -> int:
     return sum(len(value) for _, value in node.table(name))
 
 
+@pytest.mark.suite("long")
 def test_the_migration_survives_a_kill_in_every_slice_and_reuses_its_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -127,6 +127,7 @@ def test_a_lease_cut_short_by_payloads_does_not_invert_priorities(node: Node) ->
     assert Counter(leased) == {9: 45, 1: 5}
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=15, deadline=None)
 @given(
     ready=st.dictionaries(st.integers(0, 9), st.integers(1, 120), min_size=2, max_size=6),
@@ -159,6 +160,7 @@ def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict
         node.machine.close()
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=examples(6), deadline=None)
 @given(limits=st.lists(st.integers(1, 25), min_size=1, max_size=12))
 def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: list[int]) -> None:

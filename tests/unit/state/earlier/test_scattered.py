@@ -76,6 +76,7 @@ def drained(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         yield node
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("rises_at", [2, 12, None])
 def test_level_2_gives_the_same_history_whenever_the_level_rises(
     tmp_path: Path, drained: Node, rises_at: int | None
@@ -87,6 +88,7 @@ def test_level_2_gives_the_same_history_whenever_the_level_rises(
         assert history(earlier) == history(drained)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("level", [levels.LEVEL_3, levels.HIGHEST])
 def test_the_code_of_earlier_levels_does_not_run_at_the_highest_level(tmp_path: Path, level: int) -> None:
     node = Node(tmp_path, level=levels.LEVEL_1)
@@ -121,6 +123,7 @@ def test_a_lease_that_picks_from_a_segment_turns_only_that_segment_into_rows(nod
     assert [node.state_of(execution) for execution in range(1, 201)] == [LEASED] + [PENDING] * 199
 
 
+@pytest.mark.suite("long")
 def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
     tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:

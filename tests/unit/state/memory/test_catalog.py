@@ -90,6 +90,7 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
         node.machine.close()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 3))
 def test_profiles_survive_an_upgrade_sweeps_and_restarts(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch

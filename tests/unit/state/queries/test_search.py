@@ -40,6 +40,7 @@ def mixed_minute(node: Node, session: int, rng: random.Random) -> None:
     node.do(command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(odd[6:7])))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("filters", [2, pytest.param(5, marks=pytest.mark.soak)])
 def test_searches_are_right_while_old_executions_are_indexed_and_removed(tmp_path: Path, filters: int) -> None:
     node, rng = Node(tmp_path, level=1), random.Random(1)
@@ -73,6 +74,7 @@ def test_the_index_is_removed_with_the_last_execution(node: Node) -> None:
     assert node.table("execution_index") == []
 
 
+@pytest.mark.suite("long")
 def test_a_search_of_one_job_may_start_deep_in_its_history(node: Node) -> None:
     session = node.open_session()
     node.create(2, every_ms=1_000)

@@ -113,6 +113,7 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
     return open_with(node, "h")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     "prepare",
     [
@@ -214,6 +215,7 @@ def run_with_shared_keys(node: Node, rng: random.Random, *, reserves: bool) -> N
             rng.choice([node.ack, node.release])(block.token, block.executions)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(2, 24))
 @pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_leases_are_the_same_however_lazily_shared_keys_are_opened(

@@ -21,6 +21,7 @@ def add(node: Node, *runs: tuple[str, int], **settings: Any) -> None:
     node.fire(10_000)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 2))
 def test_leases_of_any_size_take_the_oldest_of_many_handlers(node: Node, seed: int) -> None:
     rng = random.Random(seed)

@@ -38,6 +38,7 @@ def test_a_small_replacement_of_a_large_payload_goes_to_any_worker(node: Node) -
     assert node.lease(session).jobs == (job,)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 39, first=1))
 def test_any_mix_of_sizes_and_workers_runs_each_job(node: Node, tmp_path: Path, seed: int) -> None:
     rng, earlier, accepting = random.Random(seed), node.open_session(), open_accepting(node)

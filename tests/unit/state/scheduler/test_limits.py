@@ -446,6 +446,7 @@ def test_the_number_of_limits_is_bounded(node: Node, monkeypatch: pytest.MonkeyP
     assert [limit_rows.LimitRow.unpack(value).concurrency for _, value in node.table("limits")] == [2, 1]
 
 
+@pytest.mark.suite("long")
 def test_a_node_without_workers_does_not_accumulate_refill_times(node: Node) -> None:
     put = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="h", rate=50_000, burst=1)
     node.want(LimitStored, put)

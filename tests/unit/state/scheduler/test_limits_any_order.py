@@ -21,7 +21,7 @@ from raftsched.state.results import Leased
 from raftsched.state.scheduler import candidates
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
-from tests.unit.state.support.examples import few_examples
+from tests.soak import examples
 from tests.unit.state.support.machines import LEASED, RUNNING, Node
 
 QUEUES = ("a", "b")
@@ -245,9 +245,7 @@ class RoundRobinInAnyOrder(LimitsInAnyOrder):
     level = levels.LEVEL_5
 
 
-LimitsInAnyOrder.TestCase.settings = settings(
-    max_examples=few_examples(4, soak=35), stateful_step_count=30, deadline=None
-)
+LimitsInAnyOrder.TestCase.settings = settings(max_examples=examples(4, soak=35), stateful_step_count=30, deadline=None)
 ManyLanesInAnyOrder.TestCase.settings = RoundRobinInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
 test_limits_in_any_order = LimitsInAnyOrder.TestCase
 test_limits_of_many_lanes_in_any_order = ManyLanesInAnyOrder.TestCase

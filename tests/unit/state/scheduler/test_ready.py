@@ -133,6 +133,7 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
 SEEDS = seeds(1, 25)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("node_level", [levels.LEVEL_5])
@@ -153,6 +154,7 @@ def test_single_leases_follow_the_model(node: Node, tmp_path: Path, seed: int) -
     assert_a_restarting_replica_agrees(node, tmp_path / "other", 23)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])

@@ -22,6 +22,7 @@ def put_weight(node: Node, tenant: str, weight: int) -> None:
     node.do(command_pb2.PutLimit(scope=LIMIT_SCOPE_TENANT, name=tenant, weight=weight))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("settings", "share", "slots", "prefetch"),
     [
@@ -71,6 +72,7 @@ def test_a_weight_holds_among_more_tenants_than_a_lease_compares(node: Node, mon
     assert Worker(node, 2).run(80_000)["heavy"] == pytest.approx(0.5, abs=0.1)
 
 
+@pytest.mark.suite("long")
 def test_prefetch_is_shared_among_more_tenants_than_a_lease_compares(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,6 +133,7 @@ def test_a_limited_tenant_saves_up_no_credit(node: Node) -> None:
     assert worker.run(10_000) == {"a": 2.5, "b": 2.5}
 
 
+@pytest.mark.suite("long")
 def test_the_slot_that_a_tenant_with_endless_jobs_leaves_is_shared(node: Node) -> None:
     add_backlog(node, "endless", 3, 3_600_000, tenant="a")
     (worker := Worker(node, 4)).run(1_000)
@@ -147,6 +150,7 @@ def test_slots_of_another_worker_pool_do_not_count(node: Node) -> None:
     assert counts(node, node.lease(open_with(node, "h"), 10)) == {"a": 5, "b": 5}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("spare", [1, candidates.SPARE_TENANTS])
 def test_a_flood_of_new_tenants_starves_no_earlier_one(node: Node, monkeypatch: pytest.MonkeyPatch, spare: int) -> None:
     monkeypatch.setattr(candidates, "SPARE_TENANTS", spare)
@@ -166,6 +170,7 @@ def test_a_lone_job_does_not_wait_for_a_batch_with_a_tenant_for_each_job(node: N
     assert "tick" in worker.run(500)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("slots", [4, 8])
 def test_a_limit_is_divided_whatever_else_its_tenants_run(node: Node, slots: int) -> None:
     put(node, LIMIT_SCOPE_HANDLER, "h", concurrency=1)
@@ -214,6 +219,7 @@ def test_a_rate_is_divided_by_starts(node: Node) -> None:
     assert Counter(worker.starts) == {"short": 5, "long": 15}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("settings", [{"tenant": "limited"}, {"concurrency_key": "k", "concurrency_limit": 1}])
 def test_priorities_share_the_time_of_a_limit_or_key(node: Node, settings: dict[str, Any]) -> None:
     put(node, LIMIT_SCOPE_TENANT, "limited", concurrency=1)

@@ -41,6 +41,7 @@ def work_off(node: Node, culprits: set[int], workers: int, slots: int) -> tuple[
     raise AssertionError("the jobs do not come to an end")
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("jobs", "culprits", "workers", "slots", "settings", "most_rounds"),
     [

@@ -121,6 +121,7 @@ def test_an_execution_that_no_worker_can_run_follows_its_jobs_update(node: Node,
     assert settings_of(node, node.lease(session, 1), "handler") == [runs]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 4))
 def test_a_replica_that_keeps_restarting_leases_the_same(node: Node, tmp_path: Path, seed: int) -> None:
     """Worker groups' views, throttling and the counts of suspects exist only in memory, and must not affect leases."""

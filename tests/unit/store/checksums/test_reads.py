@@ -73,6 +73,7 @@ def every_read(reads: Reads, table: Table) -> Iterator[Callable[[], object]]:
     yield lambda: [key for key in reads.cursor(table).iterprev(values=False) if key in KEYS]
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 10))])
 def test_no_read_of_any_table_is_wrong(store: Store, seed: int) -> None:
     rng = random.Random(seed)

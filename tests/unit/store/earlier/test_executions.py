@@ -85,6 +85,7 @@ def random_row(rng: random.Random) -> bytes:
     return row if rng.random() < 0.7 else row + rng.randbytes(rng.choice((24, 40)))
 
 
+@pytest.mark.suite("long")
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_what_is_read_is_what_was_written_last(seed: int) -> None:

@@ -182,6 +182,7 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
     return hashes
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(5, 60))])
 def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

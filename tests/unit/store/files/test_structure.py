@@ -95,6 +95,7 @@ def test_the_error_for_a_foreign_file_names_it(tmp_path: Path) -> None:
         check_structure(other)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 4))
 def test_a_flipped_bit_is_found_or_changes_the_content_hash_or_does_nothing(
     whole: Path, tmp_path: Path, seed: int

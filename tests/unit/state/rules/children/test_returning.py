@@ -44,6 +44,7 @@ def test_a_failure_that_no_wait_has_shown_fails_the_parent(node: Node, returns_f
     assert record.failure.error_class == CHILD_FAILED_CLASS
 
 
+@pytest.mark.suite("long")
 def test_many_parents_end_in_bounded_steps(node: Node) -> None:
     worker = Parent(node)
     leased = node.run(worker.session, 200)
@@ -58,6 +59,7 @@ def test_many_parents_end_in_bounded_steps(node: Node) -> None:
     assert set(map(node.state_of, leased.executions)) == {SUCCEEDED}
 
 
+@pytest.mark.suite("long")
 def test_an_ack_leaves_parents_with_many_spawns_to_the_bounded_steps(node: Node) -> None:
     worker = Parent(node)
     leased = node.run(worker.session, 80)

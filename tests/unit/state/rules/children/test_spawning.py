@@ -44,6 +44,7 @@ def test_the_end_of_a_parent_discards_its_incomplete_upload(node: Node) -> None:
     assert [key[:1] for key, _ in node.table("families")] == [families.BY_EXECUTION, families.OWN, families.BY_JOB]
 
 
+@pytest.mark.suite("long")
 def test_a_large_spawn_is_created_in_steps_that_survive_a_restart(node: Node, tmp_path: Path) -> None:
     parent = Parent(node)
     for page in range(5):

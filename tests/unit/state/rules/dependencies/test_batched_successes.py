@@ -76,6 +76,7 @@ def history(node: Node, seed: int) -> list[object]:
     return seen
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("seed", "most_kept"), [(0, 1_000), (4, 1), *(pytest.param(seed, 1_000, marks=pytest.mark.soak) for seed in (1, 2))]
 )
@@ -120,6 +121,7 @@ def test_a_restart_amid_split_blocks_changes_nothing(
         assert other.digest == node.machine.digest
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(("every_ms", "most_rows"), [(0, 4.0), (MINUTE_MS, 7.7)])
 def test_the_cost_of_a_workflow_step_is_bounded(
     node: Node, monkeypatch: pytest.MonkeyPatch, every_ms: int, most_rows: float

@@ -15,6 +15,7 @@ from tests.unit.state.support.machines import MINUTE_MS, Node
 from tests.unit.state.support.series import ALLOW, pause, resume
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(2, 8))
 def test_no_instance_waits_once_all_roots_have_run_or_skipped(node: Node, seed: int) -> None:
     rng, world = random.Random(seed), Graph(node)

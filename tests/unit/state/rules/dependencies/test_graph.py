@@ -160,6 +160,7 @@ def test_a_new_job_does_not_count_a_known_outcome_twice(world: Graph, monkeypatc
     assert world.fired(join) == 1
 
 
+@pytest.mark.suite("long")
 def test_a_queued_older_outcome_does_not_override_a_newer_one(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work_queue, "MAX_UNITS", 5)
     top, *_ = world.create([[], *([[0]] * 200)])
@@ -227,6 +228,7 @@ def test_the_first_of_a_completion_and_a_cancel_in_one_entry_wins(world: Graph, 
         assert [world.state(job) for job in (join, strict)] == [FIRED, FIRED]
 
 
+@pytest.mark.suite("long")
 def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
     world = Graph(node)
     *upstreams, join = world.create([[]] * 500 + [list(range(500))], rules={500: ALL_DONE})
@@ -252,6 +254,7 @@ def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
     node.check()
 
 
+@pytest.mark.suite("long")
 def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work_queue, "MAX_UNITS", 20)
     top, *below = world.create([[], *([[0]] * 300)])
@@ -273,6 +276,7 @@ def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytes
     world.node.check()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("length", [1_500, pytest.param(10_000, marks=pytest.mark.soak)])
 def test_a_failure_goes_down_a_long_chain_in_bounded_steps(
     world: Graph, monkeypatch: pytest.MonkeyPatch, length: int

@@ -65,6 +65,7 @@ def test_an_upstreams_catch_up_does_not_rerun_a_dropped_instance(world: Graph, m
     world.node.check()
 
 
+@pytest.mark.suite("long")
 def test_a_long_pause_keeps_the_latest_instances_while_older_ones_are_in_flight(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ def test_a_tick_that_finishes_after_later_ones_were_dropped_is_recorded(
     assert world.times(below) == minutes[2:]
 
 
+@pytest.mark.suite("long")
 def test_a_resume_starts_many_instances_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(instances, "INSTANCES_AT_ONCE", 20)
     monkeypatch.setattr(work_queue, "MAX_UNITS", 100)

@@ -12,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.store import id_columns, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.unit.state.support.examples import few_examples
+from tests.soak import examples
 from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, PENDING, SUCCEEDED, Node
 
@@ -82,7 +82,8 @@ def random_graph(rng: random.Random, count: int, shape: str) -> tuple[list[list[
     return upstreams, rules
 
 
-@settings(max_examples=few_examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.suite("long")
+@settings(max_examples=examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(2, 60), shape=st.sampled_from(["chain", "diamonds", "any"]))
 def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> None:
     rng = random.Random(seed)
@@ -145,6 +146,7 @@ def _act(rng: random.Random, world: Graph, model: Model, jobs: list[int]) -> Non
             model.ended.pop(number, None)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("count", [2_500, pytest.param(10_000, marks=pytest.mark.soak)])
 def test_thousands_of_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path, count: int) -> None:
     rng = random.Random(7)
@@ -230,7 +232,8 @@ class TickModel:
             self.ended[(number, tick)] = F
 
 
-@settings(max_examples=few_examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.suite("long")
+@settings(max_examples=examples(8, soak=60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(4, 14))
 def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed: int, count: int) -> None:
     rng = random.Random(seed)

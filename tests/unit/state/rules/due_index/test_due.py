@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired
 from raftsched.state.rules import row_budget
@@ -33,6 +35,7 @@ def test_a_backlog_of_level_3_fires_in_order_right_after_the_level_rises(tmp_pat
     node.machine.close()
 
 
+@pytest.mark.suite("long")
 def test_a_rewind_repairs_a_row_with_many_retries_in_several_steps(node: Node) -> None:
     # The jobs of shard 1 are due first, and their retries share one row.
     for _ in range(20):

@@ -148,6 +148,7 @@ def test_a_cancelled_borrower_leaves_no_timer(node: Node) -> None:
     assert keys.BORROWING not in {key[0] for key, _ in node.table("deadlines")}
 
 
+@pytest.mark.suite("long")
 def test_a_replica_that_keeps_restarting_grants_the_same_leases(node: Node, tmp_path: Path) -> None:
     """Throttling is not stored, so it must not affect which borrowers a lease gets."""
     rng, parents = random.Random(1), []

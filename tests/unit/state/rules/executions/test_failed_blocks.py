@@ -161,6 +161,7 @@ def test_level_1_ignores_blocks_as_the_first_release_does(tmp_path: Path) -> Non
         assert node.state_of(1) == LEASED
 
 
+@pytest.mark.suite("long")
 def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     jobs, session = 4_000, node.open_session()
     blocks = [node.run(session, 1_000) for _ in range(4)]

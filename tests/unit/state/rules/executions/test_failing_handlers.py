@@ -100,6 +100,7 @@ def put_breaker(node: Node, scope: int = LIMIT_SCOPE_HANDLER, name: str = "*") -
     node.want(LimitStored, command_pb2.PutLimit(scope=scope, name=name, circuit_breaker=True))
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("tenants", [[""], list("abcde"), MANY_TENANTS], ids=len)
 @pytest.mark.parametrize("failing", [100, pytest.param(90, marks=pytest.mark.soak)])
 def test_an_outage_starts_no_more_than_before_and_ends_soon(node: Node, tenants: list[str], failing: int) -> None:
@@ -228,6 +229,7 @@ def test_a_broken_worker_does_not_slow_a_healthy_one(node: Node) -> None:
     assert not fleet.circuits.tripped
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     ("scope", "name", "tenants"),
     [
@@ -255,6 +257,7 @@ def test_rare_successes_do_not_let_an_outage_through(node: Node) -> None:
     assert fleet.run(120, percent(95), 500) < 120
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(
     "layout", ["one lane", pytest.param("bad tail", marks=pytest.mark.soak), "a key each", "a tenant each"]
 )
@@ -279,6 +282,7 @@ def test_bad_jobs_do_not_hold_up_their_key(node: Node, handler: str) -> None:
     assert fleet.successes.total() == 5
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("end", ["recovery", "deletion", "update"])
 def test_probes_that_were_set_aside_return_when_the_breaker_closes(node: Node, end: str) -> None:
     put_breaker(node, name="h")
@@ -339,6 +343,7 @@ def test_an_outage_keeps_the_demand_for_the_slots_in_use(node: Node, has_breaker
     assert leasable + len(fleet.running) == 2 * SLOTS
 
 
+@pytest.mark.suite("long")
 def test_only_bad_jobs_become_dead_letters_after_a_day(node: Node) -> None:
     put_breaker(node)
     fleet = Fleet(node, 12)
@@ -357,6 +362,7 @@ def test_deleting_a_breaker_closes_it(node: Node) -> None:
     assert fleet.run(1, up) == PER_S
 
 
+@pytest.mark.suite("long")
 def test_a_replica_that_restarts_often_decides_alike_across_a_rewind(node: Node, tmp_path: Path) -> None:
     fleet = Fleet(node, 300, tenants=list("abc"))
     fleet.run(2, up, 250)
@@ -423,6 +429,7 @@ def test_nothing_is_paced_below_the_level(tmp_path: Path) -> None:
     node.machine.close()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("keyed", [{}, {"concurrency_key": "k", "concurrency_limit": PER_S}], ids=["keyless", "keyed"])
 @pytest.mark.parametrize("has_own_workers", [False, True])
 def test_namespaces_with_one_handler_name_have_separate_breakers(

@@ -121,6 +121,7 @@ def test_a_gap_grows_and_closes_without_leaving_rows(node: Node, session: int) -
     assert 1 not in kept(node)
 
 
+@pytest.mark.suite("long")
 def test_dead_letters_deleted_in_any_order_leave_no_gap_rows(node: Node, session: int) -> None:
     rng = random.Random(7)
     node.create(ticks_ms=TICKS, max_attempts=1, overlap=ALLOW)

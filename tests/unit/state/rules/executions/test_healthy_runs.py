@@ -60,6 +60,7 @@ def test_a_poison_job_is_isolated_and_caught(node: Node, run_ms: int, reports: l
     assert (node.state_of(1), node.execution(1).suspicion) == (DEAD_LETTER, ALONE)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize(("node_level", "crashes"), [(levels.LEVEL_5, 5), (levels.HIGHEST, MAX_LOST_LEASES_IN_ALL)])
 def test_progress_that_always_looks_new_has_a_bound(node: Node, crashes: int) -> None:
     assert kill_workers(node, zip(repeat(100), count())) == crashes

@@ -110,6 +110,7 @@ def test_a_large_fire_is_light_unless_it_records_skipped_ticks(node: Node) -> No
     assert not node.want(Fired, fire).is_light
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("node_level", [levels.HIGHEST])
 @pytest.mark.parametrize("schedule", [{"every_ms": MINUTE_MS}, {"ticks_ms": minutely(40), "expression": "* * * * *"}])
 def test_late_jobs_that_run_all_their_ticks_fire_in_whole_batches(node: Node, schedule: dict[str, Any]) -> None:

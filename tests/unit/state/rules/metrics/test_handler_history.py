@@ -91,6 +91,7 @@ def test_a_slowdown_is_found_within_a_minute_and_ends_with_the_recovery(node: No
     assert "busy" not in slower(node)
 
 
+@pytest.mark.suite("long")
 def test_chance_and_small_samples_raise_no_alarm(node: Node) -> None:
     rng = random.Random(2)
     for step in range(30):

@@ -266,6 +266,7 @@ def test_a_pause_after_the_table_has_run_out_is_counted_exactly(node: Node) -> N
     assert (ran(node, job), skips(node, job)) == ([300], [(1, 4, 4, CATCH_UP), (5, 299, 295, PAUSED)])
 
 
+@pytest.mark.suite("long")
 @on_usual_path
 def test_a_paused_job_that_catches_up_with_all_finds_its_ticks(node: Node) -> None:
     job = make(node, cron=True, ticks=100, catch_up=ALL, overlap=ALLOW)

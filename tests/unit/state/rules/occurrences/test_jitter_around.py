@@ -12,7 +12,7 @@ from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.rules.occurrences import processed_ticks
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.unit.state.support.examples import few_examples
+from tests.soak import examples
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.jitter import ALLOW, AROUND, JOBS, WINDOW_MS, early_job, minutes, offset_ms
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
@@ -39,6 +39,7 @@ def run_until(node: Node, until_ms: int) -> None:
     node.fire(limit=10_000)
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("settings", [{"ticks_ms": minutes(range(10, 70, 10))}, {"every_ms": 10 * MINUTE_MS}])
 @pytest.mark.parametrize("policy", [LATEST, ALL, NONE])
 @pytest.mark.parametrize("count", [10, pytest.param(40, marks=pytest.mark.soak)])
@@ -113,7 +114,8 @@ CHANGES = st.fixed_dictionaries(
 )
 
 
-@settings(max_examples=few_examples(10, soak=100), deadline=None)
+@pytest.mark.suite("long")
+@settings(max_examples=examples(10, soak=100), deadline=None)
 @given(
     changes=st.lists(CHANGES, max_size=3),
     policy=st.sampled_from([LATEST, ALL]),
@@ -366,7 +368,8 @@ def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> Non
     node.check()
 
 
-@settings(max_examples=few_examples(8, soak=75), deadline=None)
+@pytest.mark.suite("long")
+@settings(max_examples=examples(8, soak=75), deadline=None)
 @given(boundary=st.integers(0, 40), at=st.integers(0, 40), phase=st.integers(0, 9), final=st.booleans())
 @on_usual_path
 def test_ticks_that_change_are_neither_lost_nor_repeated(

@@ -160,6 +160,7 @@ class Run:
         self.node.check()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 8))
 def test_every_history_matches_the_model(node: Node, seed: int, tmp_path: Path) -> None:
     run = Run(node, seed)

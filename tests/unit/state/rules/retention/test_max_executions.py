@@ -1,11 +1,14 @@
 """The cutoff for `max_executions` follows new executions, and changes of the setting."""
 
+import pytest
+
 from raftsched.state.results import JobChanged
 from tests.unit.state.support.machines import Node
 from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes
 from tests.unit.state.support.updates import update
 
 
+@pytest.mark.suite("long")
 def test_cutoffs_keep_up_with_very_many_jobs(node: Node) -> None:
     """Each job's execution ids are far apart, and each retention step reads hundreds of jobs."""
     session, jobs, number = node.open_session(ttl_ms=LONG_MS), 100, 40

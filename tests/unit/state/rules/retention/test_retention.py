@@ -205,6 +205,7 @@ def test_a_jobs_retention_settings_override_the_defaults(node: Node, session: in
     assert len(kept_of(node, default)) == 8
 
 
+@pytest.mark.suite("long")
 def test_max_executions_is_exact_for_any_step_size(node: Node, session: int) -> None:
     node.create(ticks_ms=TICKS, retention_executions=40)
     node.create(ticks_ms=TICKS, retention_executions=3)
@@ -407,6 +408,7 @@ def many(tmp_path: Path) -> Iterator[Node]:
     made.machine.close()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("total", [1_100, pytest.param(50_000, marks=pytest.mark.soak)])
 def test_many_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, total: int) -> None:
     node, batch = many, total // 5
@@ -445,6 +447,7 @@ def test_many_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, tota
     assert (node.table("executions"), node.table("jobs")) == ([], [])
 
 
+@pytest.mark.suite("long")
 def test_old_executions_are_deleted_as_fast_as_new_ones_fire(node: Node) -> None:
     session = node.open_session(ttl_ms=LONG_MS)
     node.create(due_ms=START_MS, retention_age_ms=1_000)

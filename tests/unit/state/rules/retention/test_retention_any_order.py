@@ -84,6 +84,7 @@ def step(node: Node, rng: random.Random, session: int) -> None:
         assert before <= {key for key, _ in node.table("executions")}
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(1, 6))
 def test_retention_keeps_every_index_consistent(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)

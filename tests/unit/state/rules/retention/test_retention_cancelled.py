@@ -118,6 +118,7 @@ def test_an_expired_cancelled_job_leaves_none_of_its_many_backfills(
     assert of_jobs(node) == set()
 
 
+@pytest.mark.suite("long")
 @pytest.mark.parametrize("limit", [20, 30])
 def test_cancelled_jobs_and_sessions_expire_even_if_the_execution_scan_never_ends(node: Node, limit: int) -> None:
     """One job sets a retention age, and executions fire at least as fast as retention scans or deletes them."""
