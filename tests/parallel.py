@@ -2,6 +2,7 @@
 
 There are two pools of forks. One runs the tests that depend on real time, because they use processes, sockets or
 threads. The other runs the CPU-bound tests at a lower priority, so they use the cores while the first pool waits.
+When the first pool has no test left, its forks help the second, which other load on the machine could starve.
 Tests marked `needs_cores` run in one further fork, once the first pool has ended.
 With pytest-xdist, each of these processes would import and collect the whole suite again.
 
@@ -123,7 +124,7 @@ def _time_limit_s(item: pytest.Item) -> float:
 
 
 class _Parent:
-    """Starts the forks, and passes their reports to pytest. `pools` has the pool of each fork.
+    """Starts the forks, and passes their reports to pytest. `pools` has the pool of each fork, the CPU-bound last.
 
     A fork for the pool `last` starts once all forks of the first pool have ended.
 
@@ -175,7 +176,7 @@ class _Parent:
         elif self._session.shouldfail or self._session.shouldstop:
             connection.send(None)
         else:
-            if item := self._pools[fork.number].take(fork.number):
+            if item := self._pools[fork.number].take(fork.number) or self._pools[-1].take(fork.number):
                 fork.unfinished.append(item)
             connection.send(self._indexes.get(item))
         fork.seen_s = time.monotonic()

@@ -227,15 +227,35 @@ def test_computes_in_a_child():
 
 @pytest.mark.suite("long")
 def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_path: Path) -> None:
-    cpu_bound = f"import os\ndef test_priority(): assert os.nice(0) == {min(19, os.nice(0) + NICENESS)}"
     output = outcome_of(
-        tmp_path, {"tests/cluster/test_a.py": REAL_TIME, "tests/sim/test_b.py": cpu_bound}, "-n1", "--all"
+        tmp_path, {"tests/cluster/test_a.py": REAL_TIME, "tests/sim/test_b.py": "def test_it(): ..."}, "-n1", "--all"
     )
     assert output.splitlines()[-1].startswith("1 failed, 2 passed, 1 error in"), output
     assert "test process 0 ended with exit code 0" in output
     assert re.search(r"Captured stdout call -+\nsome output", output)
     assert (tmp_path / "tests/cluster/test_a.py.imports").read_text() == "once"
     assert re.search(r" 3 +[1-9]\d* +[1-9]\d*  faults\n", output), output
+
+
+PRIORITIES = """
+import os, pathlib, pytest
+from tests.waiting import until
+
+SEEN = pathlib.Path(__file__).parents[1]
+
+@pytest.mark.parametrize("_", range(8))
+def test_it(_):
+    (SEEN / f"{os.nice(0)}.niceness").touch()
+    until(lambda: len([*SEEN.glob("*.niceness")]) == 2, "both pools run these tests")
+"""
+
+
+@pytest.mark.suite("long")
+def test_cpu_bound_tests_run_at_a_low_priority_and_in_the_forks_that_have_nothing_else_to_do(tmp_path: Path) -> None:
+    if (own := os.nice(0)) == 19:
+        pytest.skip("this process has the lowest priority already")
+    assert "8 passed" in outcome_of(tmp_path, {"tests/sim/test_a.py": PRIORITIES}, "-n1", "--all")
+    assert {int(path.stem) for path in tmp_path.glob("tests/*.niceness")} == {own, min(19, own + NICENESS)}
 
 
 OVER_BUDGET = """
