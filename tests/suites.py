@@ -28,37 +28,37 @@ def _package(*parts: str) -> tuple[str, ...]:
     return tuple(f"src/raftsched/{part}" for part in parts)
 
 
-_REPLICATED = ("proto/", *_package("model/", "store/", "state/"))
-_NODE = _package("raft/", "dispatch/", "node/")
+# All that a node runs.
+_SERVER = ("proto/", *_package("model/", "inputs/", "store/", "state/", "raft/", "dispatch/", "node/", "api/"))
 
 SHORT = Suite("short", "lint, types, unit tests, and a few simulations, golden logs and real clusters", 1_000)
 _OTHERS = (
     Suite(
         "long",
         "the unit tests that are slow, or need root or another program",
-        500,
+        650,
         inputs=("src/", "proto/", "clients/python/", "docs/", "examples/", "README.md"),
     ),
     Suite(
         "benchmarks",
         "the benchmarks at small sizes",
-        100,
+        40,
         tests=("tests/*/test_bench_",),
         inputs=("bench/", "docs/benchmark", "tests/cluster/*.py"),
     ),
     Suite(
         "simulations",
         "the simulator and the reference model, with their mutants",
-        300,
+        330,
         tests=("tests/sim/", "tests/reference/"),
-        inputs=(*_REPLICATED, *_NODE, *_package("api/", "client/worker/")),
+        inputs=(*_SERVER, *_package("client/worker/")),
     ),
     Suite(
         "upgrades",
         "the nodes, clients, stored data and golden logs of earlier releases",
         300,
         tests=("tests/released/",),
-        inputs=(*_REPLICATED, *_NODE, *_package("api/", "cli/", "client/", "common/", "inputs/", "outbox/")),
+        inputs=(*_SERVER, *_package("cli/", "client/", "common/", "outbox/")),
     ),
     Suite(
         "sdks",
@@ -70,14 +70,14 @@ _OTHERS = (
     Suite(
         "dashboard",
         "the dashboard in a browser",
-        200,
+        120,
         tests=("tests/dashboard/",),
         inputs=("proto/", *_package("dashboard/", "api/http/")),
     ),
     Suite(
         "integrations",
         "Celery, Django, the outbox, web servers, load balancers and Prometheus, on real nodes",
-        300,
+        210,
         tests=tuple(
             f"tests/cluster/{name}"
             for name in ("celery/", "test_balancers", "test_django", "test_outbox", "test_prometheus", "test_servers")
@@ -90,24 +90,27 @@ _OTHERS = (
     Suite(
         "packaging",
         "installations, the lowest versions, the image, the chart, the manual's site and the hosted workflows",
-        200,
+        100,
         tests=(
             *("tests/artifacts/", "tests/containers/", "tests/unit/test_docs_site.py", "tests/unit/test_package.py"),
             *(f"tests/cluster/test_{name}" for name in ("client_distribution", "install_page", "lowest_versions")),
         ),
-        inputs=(".github/", "clients/python/", "cluster/", "docs/", "*.md", *_package("common/installation.py", "__")),
+        inputs=(
+            *(".ci/", ".github/", "clients/python/", "cluster/", "docs/", "*.md"),
+            *_package("__init__.py", "__main__.py", "common/installation.py", "pytest_plugin.py"),
+        ),
     ),
     Suite(
         "faults",
         "real nodes and workers under crashes, partitions, bad disks, clock jumps and bad input",
-        600,
+        400,
         tests=("tests/cluster/", "tests/linearizability/"),
-        inputs=(*_REPLICATED, *_NODE, "docs/operating/", *_package("api/", "cli/", "client/", "common/", "pki/")),
+        inputs=(*_SERVER, *_package("cli/", "client/", "common/", "pki/"), "docs/operating/"),
     ),
 )
 SUITES = {suite.name: suite for suite in (SHORT, *_OTHERS)}
 # These decide what every test runs with.
-INPUTS_OF_ALL = ("pyproject.toml", ".ci/", "tests/conftest.py")
+INPUTS_OF_ALL = ("pyproject.toml", ".ci/constraints.txt", ".ci/venv", "tests/conftest.py")
 
 
 def matches(path: str, patterns: tuple[str, ...]) -> bool:
