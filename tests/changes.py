@@ -15,6 +15,10 @@ from tests.suites import INPUTS_OF_ALL, SUITES, Suite, matches
 
 # Parsing every test file would take seconds.
 _IMPORT = re.compile(r"^ *(?:import ([\w.]+)|from ([\w.]+) import (\([^)]*|.*))", re.MULTILINE)
+# A module that is started or loaded by its name.
+_QUOTED_NAME = re.compile(r"\"((?:tests|bench|examples)(?:\.\w+)+)")
+# The directories whose modules the tests use as their tools or their subjects. The package's are inputs of suites.
+_FOLLOWED = ("tests", "bench", "examples")
 
 
 def changed_paths(root: Path, commit: str) -> set[Path]:
@@ -35,12 +39,12 @@ def touched_suites(changed: Iterable[Path]) -> set[Suite]:
 
 
 def changed_tests(root: Path, changed: Iterable[Path]) -> set[Path]:
-    """Returns the test files, and the directories of tests, that use the changed files below tests/."""
+    """Returns the test files, and the directories of tests, that use the changed files of `_FOLLOWED`."""
     importers = _importers(root)
     found: set[Path] = set()
     for path in changed:
-        if path.is_relative_to("tests") and path.suffix != ".md":
-            found |= _users(path, importers) or _nearest_tests(root, path)
+        if path.parts[0] in _FOLLOWED and path.suffix != ".md":
+            found |= _users(path, importers) or (_nearest_tests(root, path) if path.parts[0] == "tests" else set())
     return {path for path in found if (root / path).exists()}
 
 
@@ -53,13 +57,15 @@ def _module(path: Path) -> str:
 
 
 def _importers(root: Path) -> dict[str, set[Path]]:
-    """Returns the files below tests/ that import each dotted name."""
+    """Returns the files that import or quote each dotted name."""
     importers = defaultdict(set)
-    for file in root.glob("tests/**/*.py"):
-        path = file.relative_to(root)
-        for module, package, names in _IMPORT.findall(file.read_text()):
-            for name in (module or package, *(f"{package}.{name}" for name in re.findall(r"\w+", names))):
-                importers[name].add(path)
+    for file in (file for directory in _FOLLOWED for file in root.glob(f"{directory}/**/*.py")):
+        text = file.read_text()
+        names = set(_QUOTED_NAME.findall(text))
+        for module, package, members in _IMPORT.findall(text):
+            names |= {module or package, *(f"{package}.{member}" for member in re.findall(r"\w+", members))}
+        for name in names:
+            importers[name].add(file.relative_to(root))
     return importers
 
 

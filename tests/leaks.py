@@ -12,6 +12,7 @@ import sys
 from collections.abc import Generator
 
 import pytest
+from _pytest.logging import caplog_records_key
 from _pytest.unraisableexception import collect_unraisable
 
 
@@ -35,8 +36,10 @@ def pytest_collection() -> Generator[None, object, object]:
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     yield
-    # pytest would keep the fixtures' values, and the frames of a failed test, until the next test.
+    # pytest would keep the fixtures' values, the log records, and the frames of a failed test until later.
     getattr(item, "funcargs", {}).clear()
+    for records in item.stash.get(caplog_records_key, {}).values():
+        records.clear()
     for name in ("last_type", "last_value", "last_traceback", "last_exc"):
         vars(sys).pop(name, None)
     gc.collect()

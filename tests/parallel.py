@@ -56,6 +56,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    if config.option.forks < 0:
+        raise pytest.UsageError("-n needs a number of processes, or 0 to run all tests serially")
+
+
 class Pool:
     """Distributes tests so that adjacent ones run in the same fork, where they share a cluster or a browser."""
 
@@ -120,7 +125,9 @@ class _Fork:
 
 def _time_limit_s(item: pytest.Item) -> float:
     marker = item.get_closest_marker("timeout")
-    return (marker.args[0] if marker else item.config.getoption("timeout")) or math.inf
+    if marker is None:
+        return item.config.getoption("timeout") or math.inf
+    return (marker.args[0] if marker.args else marker.kwargs.get("timeout")) or math.inf
 
 
 class _Parent:

@@ -1,7 +1,7 @@
 """A pytest plugin that chooses the suites of a run, and ends the run by naming those that it has left out.
 
-A run that names no suite has the short one. But if it picks tests in pytest's own ways, by path, `-k`, `-m` or `--lf`,
-it picks them from all suites.
+A run that names no suite has the short one. But if it picks tests in pytest's own ways, it picks them from all suites:
+by `-k`, `-m`, `--lf`, a path, or the directory in which it starts.
 """
 
 from dataclasses import dataclass, field
@@ -34,7 +34,7 @@ SELECTION = pytest.StashKey[Selection]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    group = parser.getgroup("suites", f"suites, which may be named like paths: {', '.join(SUITES)}")
+    group = parser.getgroup("suites", f"suites, which are named instead of paths: {', '.join(SUITES)}")
     group.addoption("--all", action="store_true", help="run every suite, as CI does")
     group.addoption("--changed", action="store_true", help="add the suites and tests that uncommitted changes touch")
     group.addoption("--since", metavar="COMMIT", help="like --changed, for all changes since this commit")
@@ -43,29 +43,35 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "suite(name): belongs to this suite of tests/suites.py, whatever its path")
     options, root = config.option, config.rootpath
-    suites, has_paths = _take_suite_names(config)
-    is_partial = bool(has_paths or options.keyword or options.markexpr not in _USUAL_MARKS or getattr(options, "lf", 0))
+    suites, paths = _suites_and_paths(options.file_or_dir)
     changed: set[Path] = set()
     if options.changed or options.since:
-        paths = changed_paths(root, options.since or "HEAD")
-        suites |= {SHORT, *touched_suites(paths)}
-        changed = {root / path for path in changed_tests(root, paths)}
-    if options.all or options.soak or (is_partial and not suites):
+        files = changed_paths(root, options.since or "HEAD")
+        suites |= {SHORT, *touched_suites(files)}
+        changed = {root / path for path in changed_tests(root, files)}
+    if suites and paths:
+        raise pytest.UsageError(f"give either suites and --changed, or paths such as {paths[0]}; -k narrows both")
+    if suites or (options.all and not paths):
+        config.args = [str(root / path) for path in config.getini("testpaths") or ["."]]
+    elif config.invocation_params.dir != root:
+        paths = config.args
+    if reruns_failures := getattr(options, "lf", False):
+        # Without a recorded failure, pytest would run every test.
+        options.last_failed_no_failures = "none"
+    is_partial = bool(
+        paths or options.keyword or options.markexpr not in _USUAL_MARKS or options.soak or reruns_failures
+    )
+    if options.all or (is_partial and not suites):
         suites = set(SUITES.values())
-    config.stash[SELECTION] = Selection(suites or {SHORT}, is_partial or options.soak, changed)
+    config.stash[SELECTION] = Selection(suites or {SHORT}, is_partial, changed)
 
 
-def _take_suite_names(config: pytest.Config) -> tuple[set[Suite], bool]:
-    """Removes the names of suites from the arguments. Returns those suites, and whether any paths were given."""
-    given = config.getoption("file_or_dir")
-    if not given:
-        return set(), False
-    paths = [argument for argument in given if argument not in SUITES]
+def _suites_and_paths(arguments: list[str]) -> tuple[set[Suite], list[str]]:
+    paths = [argument for argument in arguments if argument not in SUITES]
     for path in paths:
         if path.isidentifier() and not Path(path).exists():
             raise pytest.UsageError(f"{path} is neither a path nor a suite; the suites are {', '.join(SUITES)}")
-    config.args = paths or [str(config.rootpath / "tests")]
-    return {SUITES[argument] for argument in given if argument in SUITES}, bool(paths)
+    return {SUITES[argument] for argument in arguments if argument in SUITES}, paths
 
 
 @pytest.hookimpl(trylast=True)

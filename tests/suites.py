@@ -37,14 +37,14 @@ _OTHERS = (
         "long",
         "the unit tests that are slow, or need root or another program",
         650,
-        inputs=("src/", "proto/", "clients/python/", "docs/", "examples/", "README.md"),
+        inputs=("src/", "proto/", "clients/python/", "docs/", "examples/", "README.md", "tests/shop/"),
     ),
     Suite(
         "benchmarks",
         "the benchmarks at small sizes",
         40,
         tests=("tests/*/test_bench_",),
-        inputs=("bench/", "docs/benchmark", "tests/cluster/*.py"),
+        inputs=("bench/", "docs/benchmark"),
     ),
     Suite(
         "simulations",
@@ -105,7 +105,7 @@ _OTHERS = (
         "real nodes and workers under crashes, partitions, bad disks, clock jumps and bad input",
         400,
         tests=("tests/cluster/", "tests/linearizability/"),
-        inputs=(*_SERVER, *_package("cli/", "client/", "common/", "pki/"), "docs/operating/"),
+        inputs=(*_SERVER, *_package("cli/", "client/", "common/", "pki/"), "docs/operating/", "examples/"),
     ),
 )
 SUITES = {suite.name: suite for suite in (SHORT, *_OTHERS)}

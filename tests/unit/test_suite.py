@@ -168,7 +168,7 @@ def suites_not_run(output: str) -> set[str]:
         ("faults dashboard", "fault page", set(SUITES) - {"faults", "dashboard"}),
         ("--all", "unit slow fault scenario page", set()),
         ("tests/unit", "unit slow", set()),
-        ("long tests/unit", "slow", set()),
+        ("long -k test_s", "slow", set()),
         ("-k slow", "slow", set()),
     ],
 )
@@ -181,12 +181,35 @@ def test_a_run_has_the_suites_that_it_names_and_names_the_others(
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize(("arguments", "mark"), [(["fault"], "faults"), ([], "fault")])
-def test_an_unknown_suite_is_refused_with_the_known_ones(tmp_path: Path, arguments: list[str], mark: str) -> None:
+@pytest.mark.parametrize(
+    ("arguments", "mark", "advice"),
+    [
+        ("fault", "faults", ", ".join(SUITES)),
+        ("", "fault", ", ".join(SUITES)),
+        ("short test_a.py", "faults", "either suites and --changed, or paths"),
+        ("-n-1", "short", "a number of processes"),
+    ],
+)
+def test_arguments_that_would_silently_drop_a_test_are_refused(
+    tmp_path: Path, arguments: str, mark: str, advice: str
+) -> None:
     write(tmp_path, {"test_a.py": f"import pytest\n@pytest.mark.suite({mark!r})\ndef test_it(): ..."})
-    done = run_pytest(tmp_path, *arguments)
+    done = run_pytest(tmp_path, *arguments.split())
     assert done.returncode == pytest.ExitCode.USAGE_ERROR
-    assert ", ".join(SUITES) in done.stderr
+    assert advice in done.stderr
+
+
+@pytest.mark.suite("long")
+def test_in_a_subdirectory_a_suite_is_whole_and_a_plain_run_has_all_tests_of_the_directory(tmp_path: Path) -> None:
+    write(tmp_path, {**SUITE_TREE, "pytest.ini": "[pytest]\ntestpaths = tests"})
+    assert passed_in(run_pytest(tmp_path / "tests/unit", "-rp", "short").stdout) == {"unit", "scenario"}
+    assert passed_in(run_pytest(tmp_path / "tests/cluster", "-rp").stdout) == {"fault", "scenario"}
+
+
+@pytest.mark.suite("long")
+def test_a_rerun_of_the_failures_runs_nothing_if_there_were_none(tmp_path: Path) -> None:
+    write(tmp_path, SUITE_TREE)
+    assert "5 deselected" in run_pytest(tmp_path, "--lf").stdout
 
 
 @pytest.mark.suite("long")
@@ -282,7 +305,7 @@ import pytest, signal, tests.parallel
 
 tests.parallel.KILL_GRACE_S = 0
 
-@pytest.mark.timeout(1)
+@pytest.mark.timeout(timeout=1)
 def test_hangs(request):
     signal.alarm(0)
     request.addfinalizer(signal.pause)
@@ -299,7 +322,7 @@ def test_a_parallel_run_replaces_a_fork_that_outlasts_its_time_limit(tmp_path: P
 
 
 LEAKS = """
-import pytest
+import logging, pytest
 
 def leaking():
     cycle = [open(__file__)]
@@ -313,6 +336,7 @@ def own(): return leaking()
 def shared(): return leaking()
 
 def test_in_its_body(): leaking()
+def test_in_a_log_record(): logging.error("%s", leaking())
 def test_innocent(): ...
 def test_in_a_fixture(own): ...
 def test_in_a_failure():
@@ -326,7 +350,8 @@ def test_last(): ...
 @pytest.mark.suite("long")
 def test_a_leak_fails_the_test_that_caused_it_and_a_wider_fixtures_leak_fails_the_run(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": LEAKS}, "-n1", "-Werror")
-    assert re.findall(r"ERROR at \w+ of test_(\w+)", output) == ["in_its_body", "in_a_fixture", "in_a_failure"]
+    guilty = re.findall(r"ERROR at \w+ of test_(\w+)", output)
+    assert guilty == ["in_its_body", "in_a_log_record", "in_a_fixture", "in_a_failure"]
     assert "test process 0 ended with exit code 1" in output
 
 
@@ -350,6 +375,7 @@ def test_a_killed_soak_run_has_printed_its_failures_and_can_be_resumed(tmp_path:
     assert "assert 'fails' != 'fails'" in outcome_of(tmp_path, files, "--soak", BROKEN="yes")
     assert "3 passed, 2 deselected" in outcome_of(tmp_path, {}, "--soak", "--resume", "-n2", BROKEN="")
     assert "4 passed, 1 deselected" in outcome_of(tmp_path, {}, "--soak", BROKEN="")
+    assert "5 deselected" in run_pytest(tmp_path, "--soak", "faults").stdout
 
 
 @pytest.mark.parametrize(
@@ -371,8 +397,9 @@ def test_a_changed_path_touches_its_suites(changed: str, expected: str) -> None:
 
 TREE = {
     "tests/cluster/conftest.py": "from tests.cluster.harness import Cluster",
-    "tests/cluster/harness.py": "import tests.ports",
-    "tests/cluster/test_faults.py": "",
+    "tests/cluster/harness.py": 'import tests.ports\nAPP = "tests.handlers:app"',
+    "tests/cluster/test_faults.py": "from bench.idle import measure",
+    "bench/idle.py": "from bench import clock",
     "tests/unit/api/jobs/test_create.py": "from tests import (\n    other,\n    ports,\n)",
     "tests/unit/api/test_server.py": "",
     "tests/unit/test_suite.py": "",
@@ -385,12 +412,15 @@ TREE = {
         ("tests/unit/api/test_server.py", {"unit/api/test_server.py"}),
         ("tests/unit/api/test_deleted.py", set()),
         ("tests/ports.py", {"cluster", "unit/api/jobs/test_create.py"}),
+        ("tests/handlers.py", {"cluster"}),
+        ("bench/clock.py", {"cluster/test_faults.py"}),
+        ("bench/unused.py", set()),
         ("tests/cluster/shim.c", {"cluster/test_faults.py"}),
         ("tests/run", {"unit/test_suite.py"}),
         ("CHANGELOG.md", set()),
     ],
 )
-def test_a_changed_file_of_the_tests_selects_its_users(tmp_path: Path, changed: str, expected: set[str]) -> None:
+def test_a_changed_test_or_tool_selects_its_users(tmp_path: Path, changed: str, expected: set[str]) -> None:
     write(tmp_path, TREE)
     assert changed_tests(tmp_path, [Path(changed)]) == {Path("tests", name) for name in expected}
 
