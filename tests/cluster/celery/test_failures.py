@@ -255,7 +255,6 @@ def test_a_frozen_worker_keeps_no_task_from_the_others(shop: Shop) -> None:
     assert shop.starts == dict.fromkeys([*names, "afterwards"], 1)
 
 
-@pytest.mark.soak
 def test_a_task_that_has_run_since_the_backup_runs_again_after_a_restore(
     new_shop: NewShop, single_node: Cluster, tmp_path: Path
 ) -> None:

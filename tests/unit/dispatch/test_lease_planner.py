@@ -349,6 +349,16 @@ def test_streams_that_wait_for_a_limit_do_not_count_as_a_delay_of_the_node() -> 
         assert setup.planner.awaited_since_s == setup.clock.now_s
 
 
+def test_a_stream_keeps_its_prefetch_if_another_node_has_filled_its_slots_first() -> None:
+    setup = Setup()
+    setup.planner.credit(1, 8, 5)
+    setup.poll()
+    setup.submitted.resolve(LeasedMany({}))
+    setup.clock.now_s += EMPTY_WAIT_S
+    setup.poll()
+    assert setup.limits() == [8, 8]
+
+
 def test_a_refused_prefetch_is_asked_for_again_only_after_new_credit() -> None:
     setup = Setup()
     setup.planner.credit(1, 5, 5)
