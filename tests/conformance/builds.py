@@ -27,6 +27,9 @@ _CLONE_IN_README = "/path/to/the/clone"
 FAST_BUILD_ENVIRONMENT = {
     "GOFLAGS": "-buildvcs=false -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-w",
     "CGO_ENABLED": "0",
+    # Go's tools collect their garbage only if they get large.
+    "GOGC": "off",
+    "GOMEMLIMIT": "1GiB",
     "MAVEN_OPTS": f"{os.environ.get('MAVEN_OPTS', '')} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
     "npm_config_audit": "false",
     "npm_config_fund": "false",
