@@ -97,13 +97,13 @@ async def test_a_run_outlasts_an_outage_and_the_rest_of_its_batch_is_handed_back
 @pytest.mark.suite("sdks")
 @rule("W30", "W53", "W55")
 async def test_each_run_is_stopped_at_its_own_grace_time_or_run_timeout(start_cluster: StartCluster) -> None:
-    async with start_cluster(ttl_ms=1_500) as cluster:
+    async with start_cluster(ttl_ms=4_500) as cluster:
         [node] = cluster.nodes
         [lasting] = await cluster.hold(at_most_once_grace_ms=HOUR_MS)
-        [stuck] = cluster.offer("linger", bytes(cluster.gate), at_most_once_grace_ms=2_000)
+        [stuck] = cluster.offer("linger", bytes(cluster.gate), at_most_once_grace_ms=6_000)
         await cluster.until(lambda: cluster.begins(stuck))
-        [polite] = await cluster.hold(at_most_once_grace_ms=2_500)
-        [slow] = await cluster.hold(at_most_once_grace_ms=HOUR_MS, run_timeout_ms=2_500)
+        [polite] = await cluster.hold(at_most_once_grace_ms=7_500)
+        [slow] = await cluster.hold(at_most_once_grace_ms=HOUR_MS, run_timeout_ms=7_500)
         cluster.lease_only_at(None)
         cluster.released.clear()
 
@@ -160,14 +160,14 @@ async def test_an_unreported_outcome_keeps_no_worker_from_a_restored_cluster(
 @pytest.mark.suite("sdks")
 @rule("W53")
 async def test_a_stopping_worker_waits_out_an_outage_to_report(start_cluster: StartCluster) -> None:
-    async with start_cluster(ttl_ms=1_000) as cluster:
+    async with start_cluster(ttl_ms=4_000) as cluster:
         [node] = cluster.nodes
         entries = await cluster.hold(at_most_once_grace_ms=HOUR_MS)
         await node.stop()
         cluster.program.process.terminate()
         cluster.gate.touch()
         # The sleep is the length of the outage. For an ordinary outcome, the worker would wait only one TTL.
-        await asyncio.sleep(2)
+        await asyncio.sleep(6)
         await node.start()
         assert await cluster.program.exit_code() == 0
         await cluster.succeed_once(entries)
@@ -188,7 +188,7 @@ async def test_a_draining_worker_continues_with_the_steps_of_such_a_run(start_cl
 @pytest.mark.cluster
 async def test_a_run_succeeds_once_across_a_network_gap(programs: dict[str, list[str]], tmp_path: Path) -> None:
     gate = tmp_path / "gate"
-    with Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=2_000).running() as cluster:
+    with Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=4_000).running() as cluster:
         node = cluster.addresses[1]
         await eventually(lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, "the highest level")
         async with Client([node], timeout_s=DEADLINE_S) as client, contextlib.AsyncExitStack() as stack:

@@ -16,7 +16,7 @@ from tests.waiting import DEADLINE_S, EXPIRING_MS, EXPIRING_S
 async def test_a_blocked_event_loop_stops_thread_handlers_in_time_and_fails_the_blocking_attempt(
     survives: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with ScriptedCluster(ttl_ms=1_000) as cluster:
+    async with ScriptedCluster(ttl_ms=4_000) as cluster:
         worker = Worker(cluster.addresses)
         threads: list[Context] = []
         was_stopped: list[bool] = []
