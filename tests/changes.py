@@ -15,8 +15,8 @@ from tests.suites import INPUTS_OF_ALL, SUITES, Suite, matches
 
 # Parsing every test file would take seconds.
 _IMPORT = re.compile(r"^ *(?:import ([\w.]+)|from ([\w.]+) import (\([^)]*|.*))", re.MULTILINE)
-# A module that is started or loaded by its name.
-_QUOTED_NAME = re.compile(r"\"((?:tests|bench|examples)(?:\.\w+)+)")
+# A module that is started or loaded by its name, or a page whose examples are run.
+_QUOTED_NAME = re.compile(r'(?<=")(?:tests|bench|examples)(?:\.\w+)+|(?<=["/])[\w-]+\.md(?=")')
 # The directories whose modules the tests use as their tools or their subjects. The package's are inputs of suites.
 _FOLLOWED = ("tests", "bench", "examples")
 
@@ -39,12 +39,14 @@ def touched_suites(changed: Iterable[Path]) -> set[Suite]:
 
 
 def changed_tests(root: Path, changed: Iterable[Path]) -> set[Path]:
-    """Returns the test files, and the directories of tests, that use the changed files of `_FOLLOWED`."""
+    """Returns the test files, and the directories of tests, that use the changed pages and files of `_FOLLOWED`."""
     importers = _importers(root)
     found: set[Path] = set()
     for path in changed:
-        if path.parts[0] in _FOLLOWED and path.suffix != ".md":
-            found |= _users(path, importers) or (_nearest_tests(root, path) if path.parts[0] == "tests" else set())
+        if path.is_relative_to("tests") and path.suffix != ".md":
+            found |= _users(path, importers) or _nearest_tests(root, path)
+        elif path.parts[0] in _FOLLOWED or path.suffix == ".md":
+            found |= _users(path, importers)
     return {path for path in found if (root / path).exists()}
 
 
@@ -52,14 +54,16 @@ def _is_test(path: Path) -> bool:
     return path.match("test_*.py")
 
 
-def _module(path: Path) -> str:
-    return ".".join(path.with_suffix("").parts).removesuffix(".__init__")
+def _name(path: Path) -> str:
+    """Returns the name by which other files refer to a page or a module."""
+    return path.name if path.suffix == ".md" else ".".join(path.with_suffix("").parts).removesuffix(".__init__")
 
 
 def _importers(root: Path) -> dict[str, set[Path]]:
-    """Returns the files that import or quote each dotted name."""
+    """Returns the files that import or quote each name."""
     importers = defaultdict(set)
-    for file in (file for directory in _FOLLOWED for file in root.glob(f"{directory}/**/*.py")):
+    # An editor's lock file may be a dangling link.
+    for file in (file for directory in _FOLLOWED for file in root.glob(f"{directory}/**/*.py") if file.is_file()):
         text = file.read_text()
         names = set(_QUOTED_NAME.findall(text))
         for module, package, members in _IMPORT.findall(text):
@@ -74,7 +78,7 @@ def _users(path: Path, importers: dict[str, set[Path]]) -> set[Path]:
     reached, new = set(), {path}
     while new:
         reached |= new
-        new = {importer for one in new for importer in importers[_module(one)]} - reached
+        new = {importer for one in new for importer in importers[_name(one)]} - reached
     return set(filter(_is_test, reached)) | {one.parent for one in reached if one.name == "conftest.py"}
 
 

@@ -55,12 +55,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.args = [str(root / path) for path in config.getini("testpaths") or ["."]]
     elif config.invocation_params.dir != root:
         paths = config.args
-    if reruns_failures := getattr(options, "lf", False):
-        # Without a recorded failure, pytest would run every test.
-        options.last_failed_no_failures = "none"
-    is_partial = bool(
-        paths or options.keyword or options.markexpr not in _USUAL_MARKS or options.soak or reruns_failures
-    )
+    is_picked = options.keyword or options.markexpr not in _USUAL_MARKS or options.soak or getattr(options, "lf", False)
+    is_partial = bool(paths or is_picked)
     if options.all or (is_partial and not suites):
         suites = set(SUITES.values())
     config.stash[SELECTION] = Selection(suites or {SHORT}, is_partial, changed)
@@ -77,6 +73,10 @@ def _suites_and_paths(arguments: list[str]) -> tuple[set[Suite], list[str]]:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     chosen = set(filter(config.stash[SELECTION].has, items))
+    if config.getoption("lf", False):
+        # If no recorded failure exists any more, pytest would run every test. A failed import is recorded as its file.
+        failed = config.cache.get("cache/lastfailed", {}).keys()
+        chosen = {item for item in chosen if not failed.isdisjoint((item.nodeid, item.nodeid.partition("::")[0]))}
     config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
     items[:] = sorted(filter(chosen.__contains__, items), key=lambda item: not item.nodeid.startswith(_FIRST))
 
@@ -90,7 +90,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     selection = config.stash[SELECTION]
     if selection.is_partial:
         return
-    if left_out := [suite for suite in SUITES.values() if suite not in selection.suites]:
-        terminalreporter.section("suites not run; use tests/run NAME, --changed or --all")
-        for suite in left_out:
+    terminalreporter.section("suites not run; use tests/run NAME, --changed or --all")
+    for suite in SUITES.values():
+        if suite not in selection.suites:
             terminalreporter.line(f"{suite.name:14}{suite.about}")
+    terminalreporter.line(f"{'--soak':14}the long scenarios and further seeds of every suite, which not even --all has")

@@ -29,7 +29,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     global _is_soak_run
     if _is_soak_run := config.getoption("soak"):
-        config.option.markexpr = "soak or hypothesis"
+        own = config.option.markexpr
+        config.option.markexpr = (
+            "soak or hypothesis" if own in ("", "not soak") else f"(soak or hypothesis) and ({own})"
+        )
         config.pluginmanager.register(Soak(config))
     elif config.getoption("resume"):
         raise pytest.UsageError("--resume needs --soak")

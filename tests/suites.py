@@ -83,7 +83,7 @@ _OTHERS = (
             for name in ("celery/", "test_balancers", "test_django", "test_outbox", "test_prometheus", "test_servers")
         ),
         inputs=(
-            *("cluster/", "docs/django", "src/_raftsched_kombu.py", "tests/shop/"),
+            *("cluster/", "src/_raftsched_kombu.py", "tests/shop/"),
             *_package("celery/", "django/", "outbox/", "client/", "api/broadcasts/", "api/metrics/"),
         ),
     ),

@@ -104,7 +104,9 @@ class Times:
             if not (tests := sum(count for (own, _), count in self._tests.items() if own == name)):
                 continue
             cpu_s = Counter({directory: used_s for (own, directory), used_s in self._cpu_s.items() if own == name})
-            is_whole, budget_s = suite in selection.suites and not selection.is_partial, suite.budget_s * slowness
+            is_chosen = suite in selection.suites and not selection.is_partial and not config.option.deselect
+            is_whole = is_chosen and tests == sum(own == name for own, _ in self._rows.values())
+            budget_s = suite.budget_s * slowness
             is_over = is_whole and cpu_s.total() > budget_s
             budget = f"{budget_s:8.0f}" if is_whole else " " * 8
             note = ", OVER ITS BUDGET" if is_over else "" if is_whole else ", in part"

@@ -79,7 +79,7 @@ def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -
 @pytest.mark.suite("long")
 def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_some.py": SKIPS}, "-n2", "--all", CI="")
-    *_, heading, first, first_files, second, second_files, _total = output.splitlines()
+    *_, heading, first, first_files, second, second_files, _next = output.partition("suites not run")[0].splitlines()
     assert "CONTRIBUTING.md" in heading
     assert (first, second) == ("no compiler", "no root")
     assert first_files.strip() == second_files.strip() == "1 in test_some.py"
@@ -207,9 +207,11 @@ def test_in_a_subdirectory_a_suite_is_whole_and_a_plain_run_has_all_tests_of_the
 
 
 @pytest.mark.suite("long")
-def test_a_rerun_of_the_failures_runs_nothing_if_there_were_none(tmp_path: Path) -> None:
-    write(tmp_path, SUITE_TREE)
-    assert "5 deselected" in run_pytest(tmp_path, "--lf").stdout
+def test_a_rerun_has_the_failures_of_any_suite_and_nothing_once_they_are_gone(tmp_path: Path) -> None:
+    outcome_of(tmp_path, {**SUITE_TREE, "tests/sim/test_d.py": "def test_bad(): assert False"}, "--all")
+    assert "1 failed" in outcome_of(tmp_path, {}, "--lf")
+    write(tmp_path, {"tests/sim/test_d.py": "def test_renamed(): ..."})
+    assert "6 deselected" in run_pytest(tmp_path, "--lf").stdout
 
 
 @pytest.mark.suite("long")
@@ -400,6 +402,7 @@ TREE = {
     "tests/cluster/harness.py": 'import tests.ports\nAPP = "tests.handlers:app"',
     "tests/cluster/test_faults.py": "from bench.idle import measure",
     "bench/idle.py": "from bench import clock",
+    "tests/unit/api/test_page.py": 'PAGE = ROOT / "docs/from-celery.md"',
     "tests/unit/api/jobs/test_create.py": "from tests import (\n    other,\n    ports,\n)",
     "tests/unit/api/test_server.py": "",
     "tests/unit/test_suite.py": "",
@@ -415,6 +418,7 @@ TREE = {
         ("tests/handlers.py", {"cluster"}),
         ("bench/clock.py", {"cluster/test_faults.py"}),
         ("bench/unused.py", set()),
+        ("docs/from-celery.md", {"unit/api/test_page.py"}),
         ("tests/cluster/shim.c", {"cluster/test_faults.py"}),
         ("tests/run", {"unit/test_suite.py"}),
         ("CHANGELOG.md", set()),
@@ -422,6 +426,7 @@ TREE = {
 )
 def test_a_changed_test_or_tool_selects_its_users(tmp_path: Path, changed: str, expected: set[str]) -> None:
     write(tmp_path, TREE)
+    (tmp_path / "tests" / ".#lock.py").symlink_to("nowhere")
     assert changed_tests(tmp_path, [Path(changed)]) == {Path("tests", name) for name in expected}
 
 
