@@ -88,7 +88,7 @@ def block_inbound(cluster: Cluster, node: int) -> None:
             cluster.namespaces.cut_one_way(other, node)
 
 
-# In the default run, the series of partitions below isolates the leader, and so does test_partitions.py.
+# In CI, the series of partitions below isolates the leader, and so does test_partitions.py.
 @pytest.mark.parametrize(
     "fault",
     [block_inbound, pytest.param(isolate, marks=pytest.mark.soak), pytest.param(unplug, marks=pytest.mark.soak)],

@@ -56,7 +56,7 @@ def languages_of(case: pytest.Function) -> set[str]:
 
 
 class _Collector:
-    """A pytest plugin that records the scenarios, including those that a default run deselects."""
+    """A pytest plugin that records the scenarios, including those that only the soak runs."""
 
     def __init__(self) -> None:
         self.scenarios: dict[str, Scenario] = defaultdict(Scenario)
