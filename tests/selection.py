@@ -10,10 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.changes import changed_paths, changed_tests, touched_suites
-from tests.suites import SHORT, SUITES, Suite, suite_of
+from tests.suites import SHORT, SUITES, USUAL_MARKS, Suite, suite_of
 
-# The mark expression in pyproject.toml.
-_USUAL_MARKS = ("", "not soak")
 # These have lint and types, which fail most often, and whose longest test must not begin last.
 _FIRST = "tests/unit/test_house.py"
 
@@ -55,7 +53,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.args = [str(root / path) for path in config.getini("testpaths") or ["."]]
     elif config.invocation_params.dir != root:
         paths = config.args
-    is_picked = options.keyword or options.markexpr not in _USUAL_MARKS or options.soak or getattr(options, "lf", False)
+    is_picked = options.keyword or options.markexpr not in USUAL_MARKS or options.soak or getattr(options, "lf", False)
     is_partial = bool(paths or is_picked)
     if options.all or (is_partial and not suites):
         suites = set(SUITES.values())

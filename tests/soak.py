@@ -4,6 +4,8 @@ import os
 
 import pytest
 
+from tests.suites import USUAL_MARKS
+
 # This is set before the test modules are imported.
 _is_soak_run = False
 
@@ -30,9 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
     global _is_soak_run
     if _is_soak_run := config.getoption("soak"):
         own = config.option.markexpr
-        config.option.markexpr = (
-            "soak or hypothesis" if own in ("", "not soak") else f"(soak or hypothesis) and ({own})"
-        )
+        config.option.markexpr = "soak or hypothesis" if own in USUAL_MARKS else f"(soak or hypothesis) and ({own})"
         config.pluginmanager.register(Soak(config))
     elif config.getoption("resume"):
         raise pytest.UsageError("--resume needs --soak")

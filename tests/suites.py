@@ -111,6 +111,8 @@ _OTHERS = (
 SUITES = {suite.name: suite for suite in (SHORT, *_OTHERS)}
 # These decide what every test runs with.
 INPUTS_OF_ALL = ("pyproject.toml", ".ci/constraints.txt", ".ci/venv", "tests/conftest.py")
+# The values of `-m` if the user has given none. pyproject.toml sets the second.
+USUAL_MARKS = ("", "not soak")
 
 
 def matches(path: str, patterns: tuple[str, ...]) -> bool:
