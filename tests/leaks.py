@@ -5,15 +5,24 @@ part of a reference cycle, that would otherwise happen in whichever later test t
 
 A scan of all objects takes 0.2 s. So the objects that outlive collection, or a test, are frozen, and the next scan
 visits only the next test's objects. If a frozen object leaks, such as a wider fixture's, the end of the run reports it.
+
+A test also fails if it leaves a thread behind that would keep the process from exiting.
 """
 
 import gc
 import sys
+import threading
 from collections.abc import Generator
 
 import pytest
 from _pytest.logging import caplog_records_key
 from _pytest.unraisableexception import collect_unraisable
+
+from tests.waiting import TIMEOUT_SCALE
+
+# The threads that a test's body has started, and how long each may take to end after the teardown.
+_THREADS = pytest.StashKey[set[threading.Thread]]()
+THREAD_END_S = 10 * TIMEOUT_SCALE
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -33,6 +42,23 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    before = set(threading.enumerate())
+    try:
+        yield
+    finally:
+        item.stash[_THREADS] = set(threading.enumerate()) - before
+
+
+def _outlives_its_test(thread: threading.Thread) -> bool:
+    """The threads of an executor are exempt, because the interpreter ends them at its exit."""
+    if thread.daemon or getattr(getattr(thread, "_target", thread), "__module__", "").startswith("concurrent."):
+        return False
+    thread.join(THREAD_END_S)
+    return thread.is_alive()
+
+
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     yield
@@ -45,6 +71,8 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     gc.collect()
     gc.freeze()
     collect_unraisable(item.config)
+    if leaked := [thread.name for thread in item.stash.get(_THREADS, ()) if _outlives_its_test(thread)]:
+        pytest.fail(f"the test has left threads running: {', '.join(leaked)}", pytrace=False)
 
 
 def report_remaining_leaks(config: pytest.Config) -> None:

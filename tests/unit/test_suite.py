@@ -324,7 +324,11 @@ def test_a_parallel_run_replaces_a_fork_that_outlasts_its_time_limit(tmp_path: P
 
 
 LEAKS = """
-import logging, pytest
+import logging, threading, pytest
+from concurrent.futures import ThreadPoolExecutor
+from tests import leaks
+
+leaks.THREAD_END_S, executor, last_test = 0.1, ThreadPoolExecutor(), threading.Event()
 
 def leaking():
     cycle = [open(__file__)]
@@ -344,8 +348,9 @@ def test_in_a_fixture(own): ...
 def test_in_a_failure():
     kept = leaking()
     assert not kept
-def test_innocent_too(shared): ...
-def test_last(): ...
+def test_a_thread(): threading.Thread(target=last_test.wait).start()
+def test_innocent_too(shared): executor.submit(int)
+def test_last(): last_test.set()
 """
 
 
@@ -353,7 +358,7 @@ def test_last(): ...
 def test_a_leak_fails_the_test_that_caused_it_and_a_wider_fixtures_leak_fails_the_run(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": LEAKS}, "-n1", "-Werror")
     guilty = re.findall(r"ERROR at \w+ of test_(\w+)", output)
-    assert guilty == ["in_its_body", "in_a_log_record", "in_a_fixture", "in_a_failure"]
+    assert guilty == ["in_its_body", "in_a_log_record", "in_a_fixture", "in_a_failure", "a_thread"]
     assert "test process 0 ended with exit code 1" in output
 
 
