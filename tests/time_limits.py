@@ -13,6 +13,6 @@ LONG_TIME_LIMIT_S = 3_600 * TIMEOUT_SCALE
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("timeout") is None:
-        for item in items:
+        for item in (one for one in items if not one.get_closest_marker("timeout")):
             is_slow = item.get_closest_marker("soak") or item.nodeid.startswith(CPU_BOUND)
             item.add_marker(pytest.mark.timeout(LONG_TIME_LIMIT_S if is_slow else TIME_LIMIT_S))
