@@ -15,8 +15,20 @@ from tests.sim.world.timeline import Violation
 # Most mutants are detected by their first seed. Those that need a rare coincidence get this many seeds.
 MOST_SEEDS = 12
 ALL_MUTANTS = [*GENERAL_MUTANTS, *RAFT_MUTANTS, *SCHEDULE_MUTANTS]
-# All mutants together take minutes. CI has the Raft mutants and every fourth other one, and the soak the rest.
-DEFAULT_MUTANTS = [*GENERAL_MUTANTS[::4], *RAFT_MUTANTS, *SCHEDULE_MUTANTS[::4]]
+# All mutants together take minutes. CI has the Raft mutants and these quick ones, and the soak the rest.
+QUICK_NAMES = (
+    "never waits for the disk",
+    "an empty disk votes",
+    "forgets request ids",
+    "runs with the new payload",
+    "leases too fast",
+    "keeps ticks that are gone",
+    "applies late duplicates to calendars and limits",
+    "removes dead letters",
+    "fires ahead too early",
+)
+_BY_NAME = {mutant.name: mutant for mutant in ALL_MUTANTS}
+DEFAULT_MUTANTS = [*RAFT_MUTANTS, *(_BY_NAME[name] for name in QUICK_NAMES)]
 
 
 @pytest.mark.parametrize(
