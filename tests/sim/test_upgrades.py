@@ -19,21 +19,30 @@ from tests.sim.world.timeline import Violation
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
 
+def under_faults(seed: int, origin: Released) -> Settings:
+    """Returns the seed's settings with few calls. The releases before the previous one also get the small sizes."""
+    drawn = Settings.drawn(seed, fault_s=45.0)
+    return replace(drawn, upgrade_share=0.4, client_pause_s=(1.0, 6.0), has_bursts=origin is not PREVIOUS)
+
+
 # The upgrades from 0.2.0 to 0.4.0 run the migrations of levels 3 to 5, each on the data of the level before it.
 @pytest.mark.parametrize(("seed", "origin"), [(102, SECOND), (101, THIRD), (104, FOURTH), (105, PREVIOUS)], ids=str)
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
     seed: int, origin: Released, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(upgrades, "ORIGIN", origin)
-    simulate(seed, settings=replace(Settings.drawn(seed, fault_s=45.0), upgrade_share=0.4))
+    simulate(seed, settings=under_faults(seed, origin))
 
 
 def test_a_cluster_keeps_its_promises_while_it_rises_from_level_1(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upgrades, "ORIGIN", FIRST)
-    simulate(103, settings=replace(Settings.drawn(103, fault_s=45.0), upgrade_share=0.4))
+    simulate(103, settings=under_faults(103, FIRST))
 
 
-@pytest.mark.parametrize("origin", RELEASES, ids=str)
+# In CI, the upgrades under faults replay the older releases with small sizes.
+@pytest.mark.parametrize(
+    "origin", [pytest.param(one, marks=() if one is PREVIOUS else pytest.mark.soak) for one in RELEASES], ids=str
+)
 def test_each_release_replays_with_the_small_sizes_of_a_seed(origin: Released, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upgrades, "ORIGIN", origin)
     simulate(1, settings=replace(CALM, has_bursts=True))
