@@ -87,7 +87,7 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
 
 def test_jitter_makes_some_jobs_run_before_their_scheduled_times() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(groups=()), client_pause_s=(0.1, 1.0), favoured=("_create_batch",))
-    assert _count("early", simulate(1, settings=settings)) > 0
+    assert _count("early", simulate(1, settings=settings, is_enough=lambda run: run.witness.due_times.early)) > 0
 
 
 @pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["highest level", "from level 1"])
