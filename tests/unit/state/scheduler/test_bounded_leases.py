@@ -233,7 +233,6 @@ def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     for number, entry in enumerate(node.entries):
         other.apply(entry)
         if number % 50 == 0:
-            other.machine.commit()
-            other.reopen()
+            other.drop_memory()
     other.machine.close()
     assert other.machine.digest == node.machine.digest

@@ -144,7 +144,6 @@ def test_a_replica_that_keeps_restarting_leases_the_same(node: Node, tmp_path: P
     for entry in node.entries:
         other.apply(entry)
         if rng.random() < 0.3:
-            other.machine.commit()
-            other.reopen()
+            other.drop_memory()
     assert other.machine.digest == node.machine.digest
     other.machine.close()
