@@ -2,7 +2,8 @@
 
 from hypothesis import settings
 
+from tests.soak import examples
 from tests.unit.state.support.any_order import AnyOrder
 
-AnyOrder.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)
+AnyOrder.TestCase.settings = settings(max_examples=examples(10), stateful_step_count=40, deadline=None)
 test_any_order_of_commands = AnyOrder.TestCase

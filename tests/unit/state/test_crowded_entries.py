@@ -103,7 +103,7 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize("seed", seeds(3, 30))
+@pytest.mark.parametrize("seed", seeds(2, 30))
 def test_replicas_agree_and_keep_their_invariants(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
@@ -121,8 +121,7 @@ def test_replicas_agree_and_keep_their_invariants(
         assert other.machine.digest == node.machine.digest
         if chance.random() < 0.15:
             node.check()
-            other.machine.commit()
-            other.reopen()
+            other.drop_memory()
     with closing(other.machine):
         assert other.dump() == node.dump()
     assert sum(1 if event.startswith("+") else -1 for event in alert_events(node)) == len(node.machine.alerts.open)

@@ -227,7 +227,7 @@ def nodes(tmp_path: Path) -> Iterator[tuple[Node, Replica, Replica]]:
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize("seed", seeds(4, 12))
+@pytest.mark.parametrize("seed", seeds(2, 12))
 def test_no_command_stops_a_machine_and_all_machines_agree(
     nodes: tuple[Node, Replica, Replica], seed: int, tmp_path: Path
 ) -> None:

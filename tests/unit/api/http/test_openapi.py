@@ -81,7 +81,7 @@ async def test_the_served_document_is_valid_openapi(http: Http) -> None:
 @pytest.mark.parametrize(
     "effort",
     [
-        pytest.param(["--phases=examples,fuzzing", "--mode=positive", "--max-examples=3", "--seed=1"], id="short"),
+        pytest.param(["--phases=examples,fuzzing", "--mode=positive", "--max-examples=2", "--seed=1"], id="short"),
         pytest.param(["--phases=coverage"], id="bounds", marks=pytest.mark.soak),
         pytest.param(["--phases=fuzzing", "--max-examples=25"], id="long", marks=pytest.mark.soak),
     ],

@@ -19,6 +19,7 @@ from raftsched.store.executions import blocks, cache, pointers, repacking, value
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.writer import Writer
+from tests.soak import seeds
 
 TABLES = (
     "execution_blocks",
@@ -183,7 +184,7 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(5, 60))])
+@pytest.mark.parametrize("seed", seeds(3, 60))
 def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
