@@ -18,11 +18,30 @@ from raftsched.cli.main import main
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 
+# The command line, with a demo that takes half the time and has a tenth of the one-offs.
+SHORT_DEMO = """
+from raftsched.cli.local import demo_jobs
+demo_jobs.ONCE_JOBS = 40
+from raftsched.cli.local import demo_command
+demo_command.JOBS_PERIOD_S /= 2
+demo_command.KILL_AFTER_S /= 2
+demo_command.RESTART_AFTER_S /= 2
+from raftsched.cli.main import main
+main()
+"""
+
 
 @pytest.mark.suite("long")
 @pytest.mark.cluster
-def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "raftsched.cli.main", "demo", "--data", str(tmp_path / "demo")]
+@pytest.mark.parametrize(
+    "program",
+    [
+        pytest.param(["-c", SHORT_DEMO], id="short"),
+        pytest.param(["-m", "raftsched.cli.main"], id="whole", marks=pytest.mark.soak),
+    ],
+)
+def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path, program: list[str]) -> None:
+    command = [sys.executable, *program, "demo", "--data", str(tmp_path / "demo")]
     # The user's variables for other clusters must not affect the demo's cluster.
     environment = {**os.environ, "RAFTSCHED_NODES": "127.0.0.1:1", "RAFTSCHED_LISTEN": "127.0.0.1:1"}
     done = subprocess.run(command, capture_output=True, text=True, timeout=3 * DEADLINE_S, env=environment, check=False)
