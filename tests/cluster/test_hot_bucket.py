@@ -14,9 +14,9 @@ from tests.cluster.load import ALLOWANCE_MS, finish, wait_progress
 from tests.cluster.processes import now_ms
 from tests.waiting import sleep_while, until
 
-BUCKET = 3_000
+BUCKET = 2_000
 # The workers' 128 slots then need sixteen seconds, which is much longer than the three seconds to detect a fault.
-HANDLER_MS = 680
+HANDLER_MS = 1_020
 # Even without a fault, the last job waits about this long for a slot.
 DRAIN_MS = BUCKET * HANDLER_MS // 128
 # Responses to workers are stalled for this long before the connections break, so that acks are in flight then.

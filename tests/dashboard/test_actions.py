@@ -232,20 +232,20 @@ def test_a_running_bulk_action_is_stopped(visitor: Visitor, tmp_path: Path) -> N
     with empty_shop(tmp_path / "cluster") as shop:
         shop.start_worker("worker-1", "--concurrency=200")
         failing = {"handler": "mail.send", "payload": {"bounce": "no relay"}, "max_attempts": 1, "delay": "0s"}
-        shop.call("POST", "jobs:batch-create", jobs=[failing] * 3_000)
-        until(lambda: shop.get("status")["dead_letters"] == 3_000, "all have failed", 120, every_s=0.3)
+        shop.call("POST", "jobs:batch-create", jobs=[failing] * 1_500)
+        until(lambda: shop.get("status")["dead_letters"] == 1_500, "all have failed", 120, every_s=0.3)
         # While the queue has a backlog, a bulk replay is throttled to 100 dead letters per second. The handler
-        # search.reindex never returns, so the backlog stays, and the replay would take half a minute.
+        # search.reindex never returns, so the backlog stays, and the replay would take 15 s.
         shop.call("POST", "jobs:batch-create", jobs=[{"handler": "search.reindex", "delay": "0s"}] * 3_000)
         until(lambda: shop.get("queues/default")["ready"] >= 2_500, "the backlog has formed", 60)
 
         visitor.open(shop.url, "failures")
         visitor.press("Replay all")
-        visitor.sees("Found 3,000 dead letters", "the whole cluster", within=visitor.dialog)
+        visitor.sees("Found 1,500 dead letters", "the whole cluster", within=visitor.dialog)
         visitor.confirm("Replay them")
         visitor.press("Stop bulk action 1")
         visitor.sees("Cancelled", within=visitor.card("Bulk actions"))
-        assert shop.get("status")["dead_letters"] == 3_000 - shop.get("bulk-actions/1")["changed"] > 0
+        assert shop.get("status")["dead_letters"] == 1_500 - shop.get("bulk-actions/1")["changed"] > 0
         visitor.page.close()
 
 
