@@ -1,9 +1,13 @@
 """The shop's settings. It uses SQLite, unless SHOP_POSTGRES has a JSON object with further keys of a database."""
 
+import gc
 import json
 import os
 
 import django
+
+# With the default threshold, a process would scan the objects of its many imports again and again.
+gc.set_threshold(20_000)
 
 SECRET_KEY = "only for tests"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

@@ -1,5 +1,6 @@
 import os
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -9,9 +10,10 @@ from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.suite("long")
-def test_the_checks_of_the_shop_pass_under_djangos_test_runner() -> None:
+def test_the_checks_of_the_shop_pass_under_djangos_test_runner(tmp_path: Path) -> None:
     command = [*MANAGE, "test", "tests.shop.checks", "--pattern=check_*.py"]
-    environment = {**os.environ, **SETTINGS}
+    # Each check's cluster has its files in the temporary directory, and those of unit tests are in memory.
+    environment = {**os.environ, **SETTINGS, "TMPDIR": str(tmp_path)}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=3 * DEADLINE_S)
     assert done.returncode == 0, done.stderr
     assert "Ran 0 tests" not in done.stderr
