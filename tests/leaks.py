@@ -9,10 +9,12 @@ visits only the next test's objects. If a frozen object leaks, such as a wider f
 A test also fails if it leaves a thread behind that would keep the process from exiting.
 """
 
+import faulthandler
 import gc
 import sys
 import threading
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, nullcontext
 
 import pytest
 from _pytest.logging import caplog_records_key
@@ -20,7 +22,7 @@ from _pytest.unraisableexception import collect_unraisable
 
 from tests.waiting import TIMEOUT_SCALE
 
-# The threads that a test's body has started, and how long each may take to end after the teardown.
+# The threads that a test and its own fixtures have started, and how long each may take to end after the teardown.
 _THREADS = pytest.StashKey[set[threading.Thread]]()
 THREAD_END_S = 10 * TIMEOUT_SCALE
 
@@ -42,17 +44,29 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+@contextmanager
+def _noting_threads(item: pytest.Item) -> Iterator[None]:
     before = set(threading.enumerate())
     try:
         yield
     finally:
-        item.stash[_THREADS] = set(threading.enumerate()) - before
+        item.stash.setdefault(_THREADS, set()).update(set(threading.enumerate()) - before)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, object, object]:
+    with _noting_threads(request.node) if request.scope == "function" else nullcontext():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    with _noting_threads(item):
+        yield
 
 
 def _outlives_its_test(thread: threading.Thread) -> bool:
-    """The threads of an executor are exempt, because the interpreter ends them at its exit."""
+    """The threads of an executor are exempt, because the interpreter ends the idle ones at its exit."""
     if thread.daemon or getattr(getattr(thread, "_target", thread), "__module__", "").startswith("concurrent."):
         return False
     thread.join(THREAD_END_S)
@@ -85,3 +99,10 @@ def report_remaining_leaks(config: pytest.Config) -> None:
 def pytest_sessionfinish() -> None:
     """In a serial run, pytest itself collects the garbage at the end."""
     gc.unfreeze()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_unconfigure() -> None:
+    """If any thread keeps a serial run from exiting, prints its stack and fails the run."""
+    if any(not thread.daemon for thread in threading.enumerate() if thread is not threading.main_thread()):
+        faulthandler.dump_traceback_later(THREAD_END_S, exit=True, file=sys.__stderr__)

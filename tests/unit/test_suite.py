@@ -341,6 +341,9 @@ def own(): return leaking()
 @pytest.fixture(scope="module")
 def shared(): return leaking()
 
+@pytest.fixture
+def spinning(): threading.Thread(target=last_test.wait).start()
+
 def test_in_its_body(): leaking()
 def test_in_a_log_record(): logging.error("%s", leaking())
 def test_innocent(): ...
@@ -349,6 +352,7 @@ def test_in_a_failure():
     kept = leaking()
     assert not kept
 def test_a_thread(): threading.Thread(target=last_test.wait).start()
+def test_a_fixtures_thread(spinning): ...
 def test_innocent_too(shared): executor.submit(int)
 def test_last(): last_test.set()
 """
@@ -358,8 +362,21 @@ def test_last(): last_test.set()
 def test_a_leak_fails_the_test_that_caused_it_and_a_wider_fixtures_leak_fails_the_run(tmp_path: Path) -> None:
     output = outcome_of(tmp_path, {"test_a.py": LEAKS}, "-n1", "-Werror")
     guilty = re.findall(r"ERROR at \w+ of test_(\w+)", output)
-    assert guilty == ["in_its_body", "in_a_log_record", "in_a_fixture", "in_a_failure", "a_thread"]
+    assert guilty == ["in_its_body", "in_a_log_record", "in_a_fixture", "in_a_failure", "a_thread", "a_fixtures_thread"]
     assert "test process 0 ended with exit code 1" in output
+
+
+@pytest.mark.suite("long")
+def test_a_blocked_executor_fails_a_serial_run_instead_of_hanging_it(tmp_path: Path) -> None:
+    blocked = f"{LEAKS.partition('def leaking')[0]}def test_blocks(): executor.submit(last_test.wait)"
+    write(tmp_path, {"test_a.py": blocked})
+    done = run_pytest(tmp_path)
+    assert (done.returncode, "in _worker" in done.stdout) == (1, True)
+
+
+@pytest.mark.suite("long")
+def test_the_help_names_the_suites(tmp_path: Path) -> None:
+    assert "run every suite" in outcome_of(tmp_path, {}, "--help")
 
 
 SOAK = """
