@@ -41,6 +41,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "suite(name): belongs to this suite of tests/suites.py, whatever its path")
     options, root = config.option, config.rootpath
+    if options.help:
+        return
     suites, paths = _suites_and_paths(options.file_or_dir)
     changed: set[Path] = set()
     if options.changed or options.since:
