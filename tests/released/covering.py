@@ -8,42 +8,64 @@ The command takes several minutes, and needs Python 3.12 or newer for `sys.monit
 """
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from types import CodeType
-from typing import TypeVar
 
 import raftsched
 from tests.released.golden import Log, replayed
 from tests.released.releases import COVERING, RELEASES, Released, scenario_logs
 
-T = TypeVar("T")
 _PACKAGE = str(Path(raftsched.__file__).parent)
+# The time of a replay is estimated in entries: its start counts as several, and so many bytes count as one more.
+_START_ENTRIES, _ENTRY_BYTES = 10, 500
 
 
-def adding_lines(candidates: Iterable[tuple[T, Log]]) -> Iterator[T]:
-    """Replays the logs. Yields the key of each simulation, and of each log that runs a line that no earlier one ran."""
-    monitoring, new_lines = sys.monitoring, []
+def lines_of(logs: Iterable[Log]) -> list[set[int]]:
+    """Replays the logs, and returns the package's lines that each one runs. Each line has a number."""
+    monitoring, found = sys.monitoring, list[set[int]]()
+    numbers: dict[tuple[str, int], int] = {}
 
     def note(code: CodeType, line: int) -> object:
         if code.co_filename.startswith(_PACKAGE):
-            new_lines.append(line)
+            found[-1].add(numbers.setdefault((code.co_filename, line), len(numbers)))
         # The interpreter reports this line no more, until `restart_events`.
         return monitoring.DISABLE
 
     monitoring.use_tool_id(monitoring.COVERAGE_ID, __name__)
     monitoring.register_callback(monitoring.COVERAGE_ID, monitoring.events.LINE, note)
-    monitoring.set_events(monitoring.COVERAGE_ID, monitoring.events.LINE)
-    monitoring.restart_events()
     try:
-        for key, log in candidates:
-            new_lines.clear()
+        for log in logs:
+            found.append(set())
+            monitoring.set_events(monitoring.COVERAGE_ID, monitoring.events.LINE)
+            monitoring.restart_events()
             replayed(log)
-            if new_lines or log.is_simulation:
-                yield key
     finally:
         monitoring.set_events(monitoring.COVERAGE_ID, monitoring.events.NO_EVENTS)
         monitoring.free_tool_id(monitoring.COVERAGE_ID)
+    return found
+
+
+def cover(logs: Sequence[Log]) -> list[int]:
+    """Returns the positions of the simulations, and of cheap logs that run all further lines: a greedy set cover."""
+    lines, costs = (
+        lines_of(logs),
+        [_START_ENTRIES + len(log.entries) + sum(map(len, log.entries)) / _ENTRY_BYTES for log in logs],
+    )
+    chosen = [at for at, log in enumerate(logs) if log.is_simulation]
+    missing = set().union(*lines).difference(*(lines[at] for at in chosen))
+    gains = {at: own & missing for at, own in enumerate(lines)}
+    while gains := {at: left for at, own in gains.items() if (left := own & missing)}:
+        chosen.append(best := max(gains, key=lambda at: len(gains[at]) / costs[at]))
+        missing -= gains[best]
+    # Later choices may have made an earlier one redundant.
+    runs = Counter(line for at in chosen for line in lines[at])
+    for at in sorted(chosen, key=costs.__getitem__, reverse=True):
+        if not logs[at].is_simulation and all(runs[line] > 1 for line in lines[at]):
+            chosen.remove(at)
+            runs.subtract(lines[at])
+    return chosen
 
 
 def adding_tables(release: Released, chosen: Iterable[int]) -> Iterator[int]:
@@ -72,8 +94,7 @@ def main() -> None:
             by_level.setdefault(level, []).append(((release, position), log))
     chosen: dict[Released, list[int]] = {release: [] for release in RELEASES}
     for level, candidates in sorted(by_level.items()):
-        candidates.sort(key=lambda one: (not one[1].is_simulation, sum(map(len, one[1].entries))))
-        keys = list(adding_lines(candidates))
+        keys = [candidates[at][0] for at in cover([log for _, log in candidates])]
         print(f"level {level}: {len(keys)} of {len(candidates)} logs", flush=True)
         for release, position in keys:
             chosen[release].append(position)
