@@ -21,7 +21,7 @@ from raftsched.common.installation import OPERATOR_MODULES
 from tests.artifacts.version import version_in
 from tests.cluster.harness import Cluster
 from tests.programs import require_program
-from tests.released.releases import PREVIOUS, ROOT, install, lowest, output_of, pip_of
+from tests.released.releases import FIFTH, ROOT, install, lowest, output_of, pip_of
 from tests.waiting import until
 
 CLIENT = ROOT / "clients" / "python"
@@ -303,7 +303,7 @@ def test_whoever_has_both_distributions_is_told_what_to_do(wheel: Path, tmp_path
     application = Application(tmp_path)
     write_tests(tmp_path)
     advice = "pip uninstall raftsched raftsched-client"
-    install(application.venv, *PREVIOUS.directory.glob("*.whl"), "pytest")
+    install(application.venv, *FIFTH.directory.glob("*.whl"), "pytest")
     application.add(wheel)
     assert application.run("python", "-W", "error", "-c", "import mail") == ""
     assert advice in application.run("raftsched", "worker", "--help")

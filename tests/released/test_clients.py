@@ -32,7 +32,7 @@ from tests.cluster.commands import command
 from tests.cluster.processes import forked_output
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FIRST, FOURTH, PREVIOUS, RELEASES, Released
+from tests.released.releases import FIFTH, FIRST, FOURTH, PREVIOUS, RELEASES, Released
 from tests.unit.api.jobs.create_forms import FORMS
 from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
@@ -261,7 +261,7 @@ async def test_release_0_4_0_refuses_puts_and_reads_of_keys_by_name(cluster: Mix
 @one_node
 @pytest.mark.soak
 async def test_release_0_5_0_refuses_to_rehearse_a_cancel_and_keeps_the_job(cluster: MixedCluster) -> None:
-    cluster.start_all(RELEASES[4].python)
+    cluster.start_all(FIFTH.python)
     cluster.wait_level(5)
     async with Client([cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
         job = await client.create("expire", key="trial", delay=3_600)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, InvalidField, JobState, Role, Worker
+from raftsched.client import Client, InvalidField, JobState, KeyWrite, Role, Worker
 from raftsched.model import levels
 from tests.cluster.commands import command
 from tests.released import stored
@@ -85,6 +85,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
             await _resume_level_4(client, facts["ids"]["jobs"], facts["ids"]["level 4"])
         if "level 5" in facts["ids"]:
             await _resume_level_5(client, facts["ids"]["jobs"], facts["ids"]["level 5"])
+        if "level 6" in facts["ids"]:
+            await _resume_level_6(client, facts["ids"]["jobs"])
         app.stop()
         await serving
 
@@ -113,6 +115,13 @@ async def _resume_level_5(client: Client, jobs: dict[str, int], facts: dict) -> 
     if datetime.now(UTC) - datetime.fromisoformat(facts["filled at"]) < stored.KEY_LIFETIME - timedelta(days=1):
         assert await client.get_key("imported") == b"row 7"
     assert (await anext(client.executions(jobs["outdated dead letter"]))).superseded_reason
+
+
+async def _resume_level_6(client: Client, jobs: dict[str, int]) -> None:
+    """Checks that the waiting jobs with `at_most_once` and `fifo` run, and that a final value stays."""
+    assert [(await client.wait_value(jobs[title]))["got"] for title in ("starts once", "in order")] == ["once", "fifo"]
+    await client.write_keys([KeyWrite.put("state", b"PENDING")])
+    assert (await client.read_keys(["state"]))["state"].value == b"SUCCESS"
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

@@ -15,6 +15,7 @@ LEVEL_3 = 3
 LEVEL_4 = 4
 LEVEL_5 = 5
 LEVEL_6 = 6
+LEVEL_7 = 7
 
 # The first release that supports each level.
 RELEASE_OF_LEVEL = {
@@ -24,11 +25,12 @@ RELEASE_OF_LEVEL = {
     LEVEL_4: "0.4.0",
     LEVEL_5: "0.5.0",
     LEVEL_6: "0.6.0",
+    LEVEL_7: "0.7.0",
 }
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_6
+HIGHEST = LEVEL_7
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 

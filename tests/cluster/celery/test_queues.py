@@ -12,7 +12,7 @@ from raftsched.model.levels import HIGHEST
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS
+from tests.released.releases import FIFTH
 
 
 def test_a_backlog_is_counted_and_starts_in_order_with_its_secrets_hidden(shop: Shop) -> None:
@@ -36,7 +36,7 @@ def test_sends_ask_for_their_order_once_the_level_has_risen(
     new_shop: NewShop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with closing(MixedCluster(tmp_path / "cluster")) as cluster:
-        cluster.start_all(PREVIOUS.python)
+        cluster.start_all(FIFTH.python)
         shop = new_shop(cluster)
         # Each send then tries the setting first.
         monkeypatch.setattr(broker, "_LEVEL_RECHECK_S", 0.0)

@@ -71,6 +71,7 @@ _RELEASED_AS: dict[str, dict[tuple[ModuleType, str], str | None]] = {
         (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
     },
 }
+_RELEASED_AS["0.6.0"] = {**_RELEASED_AS["0.5.0"]}
 
 
 def released_names(release: Released) -> dict[tuple[ModuleType, str], str]:
