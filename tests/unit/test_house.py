@@ -212,6 +212,7 @@ def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_gr
         "store.executions.table",
         "store.executions.shared_attempts",
         "api.explain.obstacles",
+        "state.queries.ejections",
     }
 
 

@@ -1,4 +1,4 @@
-"""Chooses the streams of ejected workers (state/scheduler/outliers.py) that ask for executions in the next round.
+"""Chooses the streams of ejected workers (state/scheduler/worker_circuits.py) that ask for work in the next round.
 
 Such a worker never counts as having room. It gets a probe before the other workers are served, and of its other
 handlers it gets what they leave.
@@ -11,15 +11,22 @@ from raftsched.dispatch.ports import MachineViews
 from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import ejected_offers
-from raftsched.state.scheduler.outliers import earliest_lease_ms, next_probe_ms
-from raftsched.store.queues.outlier_rows import HandlerPool
+from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 
 # A plan looks at this many streams of ejected workers, which take turns.
 EXAMINED_AT_ONCE = 16
 # Once a probe is overdue by _OVERDUE_MS, the other nodes leave its work for _LEFT_S, at most every _LEFT_EVERY_S.
 _OVERDUE_MS, _LEFT_S, _LEFT_EVERY_S = 1_000, 0.1, 3.0
+# A probe need not wait for successes of the other workers once its queue has had a backlog for this long.
+_BACKLOG_MS = 1_500
 # Whether a time has come (0: now, None: unknown). It also has the planner woken at that time.
 IsDue = Callable[[int | None], bool]
+
+
+def _next_probe_ms(ejection: Ejection, ready_since_ms: int | None) -> int | None:
+    """Returns when the next probe is due, given since when the queue's oldest execution, if any, is ready."""
+    beside_backlog_ms = ready_since_ms and max(ejection.earliest_lease_ms, ready_since_ms + _BACKLOG_MS)
+    return min(filter(None, (beside_backlog_ms, ejection.spaced_probe_ms)), default=None)
 
 
 def due_probe(
@@ -30,12 +37,12 @@ def due_probe(
     for pool, ejection in machine.ejections[session].items():
         if pool.handler in offered and (machine.ready_by_queue.get(pool.queue) or pool in coming):
             handlers = ejected_offers.only(offered, pool.handler)
-            if is_due(next_probe_ms(ejection, machine.ready_since_ms(pool.queue))) and (
+            if is_due(_next_probe_ms(ejection, machine.ready_since_ms(pool.queue))) and (
                 pool in coming
                 or machine.leasable(pool.queue, handlers)
                 or is_due(machine.refill_ms(pool.queue, handlers))
             ):
-                due.append((earliest_lease_ms(ejection), pool))
+                due.append((ejection.earliest_lease_ms, pool))
     return min(due)[1] if due else None
 
 
@@ -88,6 +95,6 @@ class OverdueProbes:
         machine, stream = self._machine, self._streams.get(session)
         if (ejection := machine.ejections.get(session, {}).get(pool)) is None or (stream and stream.limit > 0):
             return False
-        due_ms = next_probe_ms(ejection, None)
+        due_ms = ejection.spaced_probe_ms
         has_free_slot = machine.occupancy.leased.get(session, 0) < machine.occupancy.slots.get(session, 0)
         return has_free_slot and due_ms is not None and machine.now_ms - due_ms >= _OVERDUE_MS

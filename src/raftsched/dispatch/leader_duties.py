@@ -19,6 +19,7 @@ from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
 from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import circuit_settings
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.commands.deadlines import NONE_DEFERRED, Deferred
@@ -99,6 +100,7 @@ class LeaderDuties:
         term = self._term
         self._announce_at_s = None
         started = command_pb2.LeaderStarted(node=self._node_id, term=term, session_grace_ms=self._session_grace_ms)
+        started.circuit_settings.CopyFrom(circuit_settings.CURRENT)
 
         def on_result(result: Result) -> None:
             if term != self._term:

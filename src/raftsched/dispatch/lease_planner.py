@@ -27,7 +27,7 @@ from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
-from raftsched.store.queues.outlier_rows import HandlerPool
+from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.v1.worker_pb2 import SlotPool
 
 # The most commands and streams of a group that one round leases for. They bound the round's duration.
@@ -408,8 +408,8 @@ class LeasePlanner:
             group = stream.apart = stream.apart or Group(stream.queues, joined.handlers)
             is_due = partial(self._is_due, group, now_s=now_s)
             if pool := ejected_streams.due_probe(machine, stream.session, joined.handlers, coming, is_due):
-                fills = machine.ejections[stream.session][pool].gets_first_attempts
-                queues, limit = [pool.queue], max(1, stream.free_slots) if fills else 1
+                # A probe is one execution, but level 6 may fill all free slots of a partially ejected worker.
+                queues, limit = [pool.queue], max(1, stream.free_slots)
             elif (
                 not joined.has_rivals
                 and (wanted := ejected_streams.leftover(machine, stream.session, joined, claimed, is_due))

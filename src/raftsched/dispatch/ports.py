@@ -12,7 +12,7 @@ from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.occupancy import Occupancy
-from raftsched.store.queues.outlier_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 from raftsched.store.rows import SessionRow
 
 OnResult = Callable[[Result], None]

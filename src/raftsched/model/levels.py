@@ -191,6 +191,8 @@ TICKS_OUTLAST_PRUNES = 6  # A job does not repeat a tick that a pruned job of it
 BATCHED_CATCH_UP = 6  # Jobs that run all their missed ticks fire in batches while they are behind.
 LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and nodes relay requests for live output.
 
+STREAKS = 7  # Streaks of failures pace handlers, open circuit breakers and eject workers, and an operator can end that.
+
 
 def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""

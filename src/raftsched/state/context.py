@@ -7,13 +7,17 @@ also has the helpers with which commands validate columns: byte strings of 8-byt
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol, TypeVar
 
+from raftsched.internal.v1.command_pb2 import CircuitSettings
+from raftsched.model import circuit_settings
 from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.earlier.components import components_at
+from raftsched.state.earlier.components import circuits_at, components_at
 from raftsched.state.earlier.scheduler.migration import (
     MigratingReadyQueue,
     earlier_lanes,
@@ -34,7 +38,6 @@ from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.occupancy import Occupancy
-from raftsched.state.scheduler.outliers import Outliers
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.shares.accounts import FEW_LEASES, Accounts
@@ -48,11 +51,43 @@ from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
+from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.store.writer import Writer
 from raftsched.v1 import audit_pb2
 
 T = TypeVar("T")
 L = TypeVar("L", bound=Hashable)
+
+
+class CircuitRules(Protocol):
+    """What commands tell the circuits (rules/circuits/). The lists of slots are for `ApplyContext.limits_eased`."""
+
+    def on_successes(self, context: ApplyContext, succeeded: ExecutionBatch, /) -> None: ...
+
+    def on_failures(
+        self, context: ApplyContext, ended: ExecutionBatch, details: Sequence[Any], /
+    ) -> Iterator[tuple[int, int]]:
+        """Yields the position and the backoff of each failure that an open breaker spares."""
+
+    def on_heartbeat(self, context: ApplyContext, session: int, previous_ms: int, /) -> None: ...
+
+    def on_session_end(self, context: ApplyContext, session: int, /) -> None: ...
+
+    def on_limits_changed(self, context: ApplyContext, /) -> list[int]: ...
+
+    def on_names_freed(self, context: ApplyContext, slots: set[int], /) -> list[int]: ...
+
+    def take_probe(
+        self,
+        context: ApplyContext,
+        session: int,
+        pool: HandlerPool,
+        queue: int,
+        handlers: HandlerSet,
+        fitting: Callable[[ExecutionBatch], int],
+        /,
+    ) -> ExecutionBatch | None:
+        """Removes what an ejected worker gets now from the ready queue. `fitting` says how much of a batch fits."""
 
 
 class ApplyContext:
@@ -87,6 +122,11 @@ class ApplyContext:
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.occupancy = Occupancy(self.writer, self.catalog)
         self.limits = Limits(self.writer, self.catalog)
+        self.limits.circuits, self.worker_circuits, self._selector = circuits_at(self.level, self.writer, self.limits)
+        stored = self.writer.get(self.tables.meta, meta_keys.META_CIRCUIT_SETTINGS)
+        self.circuit_settings = CircuitSettings.FromString(stored) if stored else circuit_settings.INITIAL
+        # The successes of the current entry, which weigh against its failures. Empty between entries.
+        self.succeeded: list[ExecutionBatch] = []
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)
         pools = WorkerPools(self.sessions, self.worker_groups, self.occupancy)
@@ -98,7 +138,6 @@ class ApplyContext:
         # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
         self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
         self._load_ready()
-        self.outliers = Outliers(self.writer)
         self.alerts = AlertIndex(self.writer)
         self.access = AccessState.load(self.writer)
         self.refusals = Refusals(self.writer)
@@ -143,6 +182,12 @@ class ApplyContext:
         # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
         # finished execution cannot import the commands that react to it.
         self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
+        # Machine sets these too.
+        self.circuit_rules_by_level: Mapping[int, CircuitRules] = {}
+
+    @property
+    def circuit_rules(self) -> CircuitRules:
+        return self.circuit_rules_by_level[self.level]
 
     def raise_level_to(self, level: int) -> None:
         """Switches to a new cluster level, which selects behaviour and stored formats.
@@ -155,6 +200,9 @@ class ApplyContext:
         feed = self.feed
         self._use_level(level)
         self.feed.changes, self.feed.batched_executions = feed.changes, feed.batched_executions
+        self.limits.circuits, self.worker_circuits, self._selector = circuits_at(level, self.writer, self.limits)
+        for ready in self.ready_queues():
+            ready.selector = self._selector
 
     def _use_level(self, level: int) -> None:
         # Code whose behaviour differs between levels checks this field; see model/levels.py.
@@ -180,6 +228,7 @@ class ApplyContext:
         if self._uses_round_robin:
             self.ready = unless_migrated(self.ready)
         self.suspects.trim()
+        self.succeeded.clear()
         self.executions.fit_cache(self.queues.total_ready + self.state.leased, self.state.executions)
 
     def use_tokens(self, count: int) -> None:
@@ -191,6 +240,8 @@ class ApplyContext:
         """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""
         self.executions.flush()
         self.due.flush()
+        if self.limits.circuits.switched:
+            self._review_keys()
         self._flush_ready()
         self._ready_blocks.flush(self.executions.statuses)
         if self.accounts.table:
@@ -200,6 +251,15 @@ class ApplyContext:
             self.accounts.count_if_many()
         if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
             self._end_round_robin()
+
+    def _review_keys(self) -> None:
+        """Lets the concurrency keys follow the circuits that have opened or closed."""
+        circuits, key_queues = self.limits.circuits, [ready.key_queues for ready in self.ready_queues()]
+        are_covered = partial(circuits.are_covered, wanted=circuits.switched)
+        shared = [key for one in key_queues if one for key in one.partly_covered(are_covered)]
+        for one in key_queues:
+            one.review(shared)
+        circuits.switched.clear()
 
     def _flush_ready(self) -> None:
         for ready in (ready_queues := self.ready_queues()):
@@ -231,6 +291,7 @@ class ApplyContext:
         if self._uses_round_robin:
             return unless_migrated(MigratingReadyQueue(*shared))
         ready = ReadyQueue(*shared)
+        ready.selector = self._selector
         ready.key_queues.peers = lambda: [
             other.key_queues for other in (self.ready, *self.suspects.ready_queues()) if other.suspicion != suspicion
         ]

@@ -75,7 +75,7 @@ from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
-from raftsched.store.queues.outlier_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
 
 T = TypeVar("T")
@@ -149,6 +149,7 @@ class Machine:
                 self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
+        self._context.circuit_rules_by_level = {level: one.circuit_rules for level, one in self._commands.items()}
         state = self._context.state
         self.applied_index = self.committed_index = state.applied_index
         self.applied_term = state.applied_term
@@ -173,7 +174,7 @@ class Machine:
         self.queues, self.total_ready = context.queues, context.queues.total_ready
         self.alerts, self.catalog = context.alerts, context.catalog
         self.sessions, self.occupancy = context.sessions, context.occupancy
-        self.ejections = context.outliers.ejections.by_session
+        self.ejections = context.worker_circuits.ejections.by_session
         self.membership = context.membership
         if self.access_watchers and self.access is not context.access:
             self.access = context.access

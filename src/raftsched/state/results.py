@@ -236,6 +236,13 @@ class Renewed:
 
 
 @dataclass(frozen=True, slots=True)
+class CircuitsClosed:
+    """The result of CloseCircuits: how many of the circuits were open."""
+
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
 class Reclaimed:
     """The result of one slice of Reclaim, which deletes expired executions and jobs, or of Sweep.
 
@@ -390,6 +397,7 @@ Result = (
     | KeysChanged
     | KeysWritten
     | StartsClaimed
+    | CircuitsClosed
     | Reclaimed
     | Evicted
     | Acknowledged

@@ -7,7 +7,7 @@ from raftsched.api.explain.context import ExplainContext, command_with_name, mak
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.ejections import EjectedWorker, ejected_workers
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
-from raftsched.store.queues.outlier_rows import HandlerPool
+from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.v1.explain_pb2 import Explanation
 
 REMEDY = "read that worker's log, then repair or restart it"

@@ -42,7 +42,7 @@ def worker_problems(view: View, ejected: Sequence[EjectedWorker]) -> list[Health
 
 def without_workers_faults(view: View, failing: Failing, ejected: Sequence[EjectedWorker]) -> Failing:
     """Drops the jobs whose latest failure was on a worker that is known to be at fault."""
-    faults = {(worker.name, *pool) for worker in ejected for pool, one in worker.ejections.items() if one.is_confirmed}
+    faults = {(worker.name, *pool) for worker in ejected for pool, one in worker.ejections.items() if one.is_proven}
 
     def is_explained(job: FailingJob) -> bool:
         execution, execution_row = job.latest
@@ -54,14 +54,14 @@ def without_workers_faults(view: View, failing: Failing, ejected: Sequence[Eject
 
 
 def _describe(view: View, worker: EjectedWorker) -> HealthProblem:
-    pool, first = min(worker.ejections.items(), key=lambda item: item[1].since_ms)
+    pool, first = min(worker.ejections.items(), key=lambda item: item[1].opened_ms)
     attempts = shared_attempts.newest_first(view, first.execution)
     return problem(
         "WORKER_EJECTED",
         sentence(worker.describe()),
         sentence(REMEDY),
         command_with_name("queue workers", pool.queue),
-        since_ms=first.since_ms,
+        since_ms=first.opened_ms,
         severe=worker.is_confirmed,
         queue=pool.queue,
         handler=pool.handler,

@@ -69,7 +69,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "claim_starts", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "claim_starts", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "close_circuits", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -138,6 +138,7 @@ class Command(_message.Message):
     REPORT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     PUT_LIMIT_FIELD_NUMBER: _ClassVar[int]
     DELETE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    CLOSE_CIRCUITS_FIELD_NUMBER: _ClassVar[int]
     PUT_ALERT_RULE_FIELD_NUMBER: _ClassVar[int]
     DELETE_ALERT_RULE_FIELD_NUMBER: _ClassVar[int]
     PUT_ALERT_CHANNEL_FIELD_NUMBER: _ClassVar[int]
@@ -228,6 +229,7 @@ class Command(_message.Message):
     report_schedules: _task_versions_pb2.ReportSchedules
     put_limit: PutLimit
     delete_limit: DeleteLimit
+    close_circuits: CloseCircuits
     put_alert_rule: _alerting_pb2.PutAlertRule
     delete_alert_rule: _alerting_pb2.DeleteAlertRule
     put_alert_channel: _alerting_pb2.PutAlertChannel
@@ -250,7 +252,7 @@ class Command(_message.Message):
     check_wait: CheckWait
     cancel_children: CancelChildren
     signal_job: SignalJob
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., close_circuits: _Optional[_Union[CloseCircuits, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("phase", "session", "execution", "token")
@@ -782,14 +784,68 @@ class AssignShards(_message.Message):
     def __init__(self, owners: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class LeaderStarted(_message.Message):
-    __slots__ = ("node", "term", "session_grace_ms")
+    __slots__ = ("node", "term", "session_grace_ms", "circuit_settings")
     NODE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     SESSION_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    CIRCUIT_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     node: int
     term: int
     session_grace_ms: int
-    def __init__(self, node: _Optional[int] = ..., term: _Optional[int] = ..., session_grace_ms: _Optional[int] = ...) -> None: ...
+    circuit_settings: CircuitSettings
+    def __init__(self, node: _Optional[int] = ..., term: _Optional[int] = ..., session_grace_ms: _Optional[int] = ..., circuit_settings: _Optional[_Union[CircuitSettings, _Mapping]] = ...) -> None: ...
+
+class CircuitSettings(_message.Message):
+    __slots__ = ("handler_streak", "worker_streak", "breaker_jobs", "success_weight", "handler_probe_ms", "breaker_probe_ms", "worker_probe_ms", "broken_worker_probe_ms", "survival_factor", "least_survival_ms", "probes_per_survivor", "proving_probes", "proving_successes", "false_alarm_factor", "false_alarm_ms", "idle_ms", "proven_idle_ms", "sparing_ms")
+    HANDLER_STREAK_FIELD_NUMBER: _ClassVar[int]
+    WORKER_STREAK_FIELD_NUMBER: _ClassVar[int]
+    BREAKER_JOBS_FIELD_NUMBER: _ClassVar[int]
+    SUCCESS_WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_PROBE_MS_FIELD_NUMBER: _ClassVar[int]
+    BREAKER_PROBE_MS_FIELD_NUMBER: _ClassVar[int]
+    WORKER_PROBE_MS_FIELD_NUMBER: _ClassVar[int]
+    BROKEN_WORKER_PROBE_MS_FIELD_NUMBER: _ClassVar[int]
+    SURVIVAL_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    LEAST_SURVIVAL_MS_FIELD_NUMBER: _ClassVar[int]
+    PROBES_PER_SURVIVOR_FIELD_NUMBER: _ClassVar[int]
+    PROVING_PROBES_FIELD_NUMBER: _ClassVar[int]
+    PROVING_SUCCESSES_FIELD_NUMBER: _ClassVar[int]
+    FALSE_ALARM_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    FALSE_ALARM_MS_FIELD_NUMBER: _ClassVar[int]
+    IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    PROVEN_IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    SPARING_MS_FIELD_NUMBER: _ClassVar[int]
+    handler_streak: int
+    worker_streak: int
+    breaker_jobs: int
+    success_weight: int
+    handler_probe_ms: int
+    breaker_probe_ms: int
+    worker_probe_ms: int
+    broken_worker_probe_ms: int
+    survival_factor: int
+    least_survival_ms: int
+    probes_per_survivor: int
+    proving_probes: int
+    proving_successes: int
+    false_alarm_factor: int
+    false_alarm_ms: int
+    idle_ms: int
+    proven_idle_ms: int
+    sparing_ms: int
+    def __init__(self, handler_streak: _Optional[int] = ..., worker_streak: _Optional[int] = ..., breaker_jobs: _Optional[int] = ..., success_weight: _Optional[int] = ..., handler_probe_ms: _Optional[int] = ..., breaker_probe_ms: _Optional[int] = ..., worker_probe_ms: _Optional[int] = ..., broken_worker_probe_ms: _Optional[int] = ..., survival_factor: _Optional[int] = ..., least_survival_ms: _Optional[int] = ..., probes_per_survivor: _Optional[int] = ..., proving_probes: _Optional[int] = ..., proving_successes: _Optional[int] = ..., false_alarm_factor: _Optional[int] = ..., false_alarm_ms: _Optional[int] = ..., idle_ms: _Optional[int] = ..., proven_idle_ms: _Optional[int] = ..., sparing_ms: _Optional[int] = ...) -> None: ...
+
+class CloseCircuits(_message.Message):
+    __slots__ = ("handler", "queue", "tenant", "worker")
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    handler: str
+    queue: str
+    tenant: str
+    worker: str
+    def __init__(self, handler: _Optional[str] = ..., queue: _Optional[str] = ..., tenant: _Optional[str] = ..., worker: _Optional[str] = ...) -> None: ...
 
 class Verify(_message.Message):
     __slots__ = ()
@@ -1457,7 +1513,7 @@ class CancelBackfill(_message.Message):
     def __init__(self, backfill: _Optional[int] = ...) -> None: ...
 
 class PutLimit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate", "burst", "weight", "circuit_breaker")
+    __slots__ = ("scope", "name", "concurrency", "rate", "burst", "weight", "circuit_breaker", "ignore_streaks")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
@@ -1465,6 +1521,7 @@ class PutLimit(_message.Message):
     BURST_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     CIRCUIT_BREAKER_FIELD_NUMBER: _ClassVar[int]
+    IGNORE_STREAKS_FIELD_NUMBER: _ClassVar[int]
     scope: int
     name: str
     concurrency: int
@@ -1472,7 +1529,8 @@ class PutLimit(_message.Message):
     burst: int
     weight: int
     circuit_breaker: bool
-    def __init__(self, scope: _Optional[int] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate: _Optional[int] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ...) -> None: ...
+    ignore_streaks: bool
+    def __init__(self, scope: _Optional[int] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate: _Optional[int] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., ignore_streaks: bool = ...) -> None: ...
 
 class DeleteLimit(_message.Message):
     __slots__ = ("scope", "name")

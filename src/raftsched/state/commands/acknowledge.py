@@ -16,9 +16,7 @@ from raftsched.state.context import ApplyContext, check_column, check_time, chec
 from raftsched.state.results import Acknowledged
 from raftsched.state.rules.children import returning
 from raftsched.state.rules.executions import (
-    failing_handlers,
     lease_blocks,
-    outlier_detection,
     outputs,
     reports,
     run_times,
@@ -62,8 +60,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         returned = leased.changed(started_ms=started_ms, ended_ms=ended_ms)
         results = _stored_results(blocks, reported)
         lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
-        outlier_detection.note_successes(context, leased)
-        failing_handlers.count_successes(context, leased)
+        context.circuit_rules.on_successes(context, returned)
         outputs.drop_checkpoints(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
     if stale:

@@ -1,7 +1,7 @@
 """Applies the leader's changes to the cluster itself: the start of its term, the members, and the shard owners."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import circuit_settings, levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
@@ -12,10 +12,15 @@ from raftsched.store.meta import meta_keys, meta_rows
 def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStarted) -> Done:
     """Starts a grace period in which no worker's session expires, so that workers can reconnect.
 
-    Raises InvalidField.
+    Also adopts the leader's numbers for circuits. Raises InvalidField.
     """
     if not 0 <= command.session_grace_ms <= limits.HOUR_MS:
         raise InvalidField(f"must be 0–{limits.HOUR_MS:,} ms", field="session_grace_ms")
+    if command.HasField("circuit_settings") and command.circuit_settings != context.circuit_settings:
+        circuit_settings.check(command.circuit_settings)
+        stored = command.circuit_settings.SerializeToString(deterministic=True)
+        context.writer.put(context.tables.meta, meta_keys.META_CIRCUIT_SETTINGS, stored)
+        context.circuit_settings = command_pb2.CircuitSettings.FromString(stored)
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
     if context.level >= levels.LEADER_START_TIME:

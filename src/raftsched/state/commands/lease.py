@@ -22,7 +22,6 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.state.commands.granting import Grants, Recipient
-from raftsched.state.commands.probing import take_for_ejected
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
@@ -42,7 +41,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
-from raftsched.store.queues.outlier_rows import HandlerPool
+from raftsched.store.queues.circuit_rows import HandlerPool
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 4_000
@@ -149,7 +148,7 @@ class _Leasing:
                 context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
         # The budget begins after the refills, which have a bound of their own.
         self._budget, suspects = Budget(context.writer), context.suspects
-        if ejected := context.outliers.ejections.by_session:
+        if ejected := context.worker_circuits.ejections.by_session:
             for at in [at for at, session in sessions.items() if session in ejected]:
                 self._serve_ejected(at, sessions.pop(at))
         if suspects:
@@ -165,15 +164,15 @@ class _Leasing:
             self._serve(alike, _Offer(context.ready, self._queues, handlers), MAX_EXECUTIONS)
 
     def _serve_ejected(self, at: int, session: int) -> None:
-        """Grants the probe or fill that the share asks for if it is due, or else work of the worker's other pools."""
+        """Grants the probe that the share asks for if it is due, or else work of the worker's other pools."""
         self._store_own()
         context, probe = self._context, self._shares[at].probe
-        handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
+        handlers, ejections = self._handlers_of(session), context.worker_circuits.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
         for pool in [HandlerPool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
             if self._left and at not in self.served and pool in ejections:
                 only, fitting = ejected_offers.only(handlers, probe), partial(self._fitting, at)
-                taken = take_for_ejected(context, session, pool, ids[pool.queue], only, fitting)
+                taken = context.circuit_rules.take_probe(context, session, pool, ids[pool.queue], only, fitting)
                 if taken and (taken := self._startable(taken)):
                     self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
@@ -339,7 +338,7 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
     if not _is_present(context, session):
         return None
     offered = [ready for ready, _ in sources(context, session)]
-    if context.suspects.is_reserved_for_suspect(session, context.now_ms, context.outliers.ejections.by_session):
+    if context.suspects.is_reserved_for_suspect(session, context.now_ms, context.worker_circuits.ejections.by_session):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
     times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)

@@ -12,7 +12,6 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
-from raftsched.state.rules.executions.failing_handlers import remove_circuits
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.scheduler.limits import (
     DEFAULT_KEY,
@@ -58,6 +57,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
         at_ms=context.now_ms,
         id=number,
         circuit_breaker=command.circuit_breaker,
+        ignore_streaks=command.ignore_streaks,
     )
     if old is not None and _same(old, row):
         return LimitStored(old, context.limits.leased(slot))
@@ -65,7 +65,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
     row = replace(row, content=min(content, row.burst * EXECUTION))
     context.limits.put(slot, key, row)
-    context.limits_eased((slot, *remove_circuits(context, context.limits.unguarded_circuits())))
+    context.limits_eased((slot, *context.circuit_rules.on_limits_changed(context)))
     return LimitStored(row, context.limits.leased(slot))
 
 
@@ -98,7 +98,7 @@ def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits_eased(context.limits.set_default(None))
     else:
         context.limits.delete(slot := slot_of_row(key, row))
-        context.limits_eased((slot, *remove_circuits(context, context.limits.unguarded_circuits())))
+        context.limits_eased((slot, *context.circuit_rules.on_limits_changed(context)))
     context.catalog.marks.note_reference_dropped()
 
 
@@ -116,7 +116,9 @@ def _check(command: command_pb2.PutLimit) -> None:
         raise InvalidField("means nothing without a rate", field="limit.burst")
     if command.weight and command.scope != limit_pb2.LIMIT_SCOPE_TENANT:
         raise InvalidField("can be set only for a tenant", field="limit.weight")
-    if not (command.concurrency or command.rate or command.weight or command.circuit_breaker):
+    if command.ignore_streaks and (command.circuit_breaker or command.scope != limit_pb2.LIMIT_SCOPE_HANDLER):
+        raise InvalidField("can be set only for a handler without a circuit breaker", field="limit.ignore_streaks")
+    if not (command.concurrency or command.rate or command.weight or command.circuit_breaker or command.ignore_streaks):
         raise InvalidField(
             "limits nothing; set concurrency, a rate, a circuit breaker, or a tenant's weight", field="limit"
         )

@@ -21,13 +21,11 @@ from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import (
     at_most_once,
-    failing_handlers,
     failures,
     healthy_runs,
     lease_blocks,
     missing_handlers,
     namespace_lanes,
-    outlier_detection,
 )
 from raftsched.state.rules.executions.transitions import RELEASE, is_in
 from raftsched.state.rules.job_keys import holders
@@ -204,8 +202,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
         else:
             _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
-        failing_handlers.on_heartbeat(context, renewal.session)
-        outlier_detection.on_heartbeat(context, renewal.session)
+        context.circuit_rules.on_heartbeat(context, renewal.session, row.renewed_ms)
         # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
@@ -241,7 +238,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     if not holders.end_session(context, session, budget, is_kept):
         _end_later(context, session, lost)
         return
-    outlier_detection.on_session_end(context, session)
+    context.circuit_rules.on_session_end(context, session)
     if kept_ms:
         with context.worker_groups.regrouping(session):
             _write(context, session, row, replace(row, grace_ms=min(kept_ms)))

@@ -12,6 +12,7 @@ from raftsched.model.retention import SizeBudget
 from raftsched.state.commands import cancelled_backlog, pause_migration, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
+from raftsched.state.earlier.paces import migration as pace_migration
 from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
 from raftsched.state.rules import search_texts
@@ -44,6 +45,8 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
         raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
     check_level("the cluster", command.level, command.release)
     checksum_position = context.writer.checksum_position()
+    if command.level == levels.STREAKS:
+        pace_migration.end_level(context)
     context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())

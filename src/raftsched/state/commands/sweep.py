@@ -257,7 +257,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> Non
         elif kind == keys.NAMESPACE:
             declare_tasks.forget_if_unused(context, value.decode())
     if slots:
-        context.limits_eased(context.limits.forget_circuits(slots))
+        context.limits_eased(context.circuit_rules.on_names_freed(context, slots))
     if queues:
         context.queues.forget(queues)
         context.ready.forget_queues(queues)

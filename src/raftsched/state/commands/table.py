@@ -25,6 +25,7 @@ from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution, apply_relay_cancel
 from raftsched.state.commands.claim_starts import apply_claim_starts
+from raftsched.state.commands.close_circuits import apply_close_circuits
 from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
 from raftsched.state.commands.create_many import apply_create_many
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -108,6 +109,7 @@ APPLY: dict[str, Apply] = {
     "complete_key": dedup.apply_complete_key,
     "put_limit": apply_put_limit,
     "delete_limit": apply_delete_limit,
+    "close_circuits": apply_close_circuits,
     "announce_member": announce.apply_announce_member,
     "create_bulk_action": bulk.apply_create_bulk_action,
     "cancel_bulk_action": bulk.apply_cancel_bulk_action,

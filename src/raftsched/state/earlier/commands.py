@@ -14,7 +14,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import retention
 from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.table import APPLY, Apply
-from raftsched.state.context import ApplyContext
+from raftsched.state.context import ApplyContext, CircuitRules
 from raftsched.state.earlier import acknowledge as earlier_acknowledge
 from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
@@ -24,7 +24,9 @@ from raftsched.state.earlier.create_each import apply_create_each
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.fire import apply_fire_at_level_3
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
+from raftsched.state.earlier.paces import events as pace_events
 from raftsched.state.earlier.waiting import apply_check_wait
+from raftsched.state.rules.circuits import events as circuit_events
 
 
 class Commands(NamedTuple):
@@ -35,12 +37,15 @@ class Commands(NamedTuple):
     reclaim_is_due: Callable[[ApplyContext, RetentionSettings, int], bool]
     # Whether the like commands of an entry are applied as one.
     merges: bool
+    circuit_rules: CircuitRules
 
 
 # Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
 # must descend. None means that the command does not exist.
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
-    levels.LEVEL_6: {},
+    levels.LEVEL_6: {
+        "close_circuits": None,
+    },
     levels.LEVEL_5: {
         "set_slots": None,
         "write_keys": None,
@@ -123,11 +128,14 @@ def commands_at(level: int) -> Commands:
         {name: function for name, function in functions.items() if function is not None},
         retention.is_due if level >= levels.EXPIRY_INDEX else earlier_retention.is_due,
         level >= levels.MERGED_COMMANDS,
+        circuit_events if level >= levels.STREAKS else pace_events,
     )
 
 
 def _decode(level: int, data: bytes) -> Command:
     command = Command.FromString(data)
+    if level < levels.STREAKS:
+        _clear_streaks(command)
     if level < levels.PLACEMENT:
         _clear_placement(command)
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():
@@ -188,6 +196,14 @@ def _decode(level: int, data: bytes) -> Command:
         ):
             _clear_later_fields(level, create)
     return command
+
+
+def _clear_streaks(command: Command) -> None:
+    for put in (command.put_limit, command.ensure.put_limit):
+        if put.ignore_streaks:
+            put.ignore_streaks = False
+    if command.leader_started.HasField("circuit_settings"):
+        command.leader_started.ClearField("circuit_settings")
 
 
 def _clear_placement(command: Command) -> None:

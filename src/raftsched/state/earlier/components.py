@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import xxhash
 
@@ -12,10 +12,17 @@ from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel
 from raftsched.state.earlier.interning import ScheduleInternerOfLevel3, WholeProfileInterner
 from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.earlier.omissions import DependencyQueueOfLevel2, NoExpiryIndex, has_name
+from raftsched.state.earlier.paces import circuits as paces
+from raftsched.state.earlier.paces.outliers import Outliers
+from raftsched.state.earlier.paces.selector import SelectorOfLevel6
 from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.interning import Interner
 from raftsched.state.memory.schedule_interning import ScheduleInterner
+from raftsched.state.scheduler.circuits import Circuits
+from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.selector import Selector
+from raftsched.state.scheduler.worker_circuits import WorkerCircuits
 from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier import whole_jobs
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3, DueIndexOfLevel5
@@ -81,3 +88,10 @@ def components_at(level: int, writer: Writer) -> Components:
     if level < levels.BUFFERED_BOOKKEEPING:
         return chosen._replace(feed=FeedOfLevel5, history=HistoryWriterOfLevel5)
     return chosen
+
+
+def circuits_at(level: int, writer: Writer, limits: Limits) -> tuple[Circuits, WorkerCircuits, type[Selector]]:
+    """Loads a level's circuits. The classes of level 6 have only the members that shared code uses."""
+    if level >= levels.STREAKS:
+        return Circuits(writer, limits.limited), WorkerCircuits(writer), Selector
+    return cast("Circuits", paces.Circuits(writer, limits)), cast("WorkerCircuits", Outliers(writer)), SelectorOfLevel6

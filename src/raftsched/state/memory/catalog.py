@@ -161,14 +161,23 @@ class Catalog(ProfileCache):
         self.by_namespace, self.moves_lanes = True, moves_lanes
         self._profiles = {}
 
+    @property
+    def newest_tenant(self) -> int:
+        return self._state.tenants
+
+    def find_name(self, kind: int, text: str) -> int:
+        """Returns the interned id of a name, or 0 if it has none."""
+        key = keys.interned(kind, text)
+        return (
+            0 if len(key) > keys.MAX_KEY_BYTES else int.from_bytes(self._writer.get(self._tables.interned, key) or b"")
+        )
+
     def find_queue(self, name: str) -> int | None:
         """Returns the interned id of a queue, or None if its name is not interned."""
         if name in self._queue_ids:
             return self._queue_ids[name]
-        key = keys.interned(keys.QUEUE, name)
-        if len(key) > keys.MAX_KEY_BYTES or (value := self._writer.get(self._tables.interned, key)) is None:
-            return None
-        return self._queue_ids.setdefault(name, keys.unpack_small_id(value))
+        number = self.find_name(keys.QUEUE, name)
+        return self._queue_ids.setdefault(name, number) if number else None
 
     def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
         """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""

@@ -21,8 +21,7 @@ class Tripped(NamedTuple):
 
 def tripped_circuits(view: View, limits: Limits, *, is_open: bool) -> list[Tripped]:
     """Returns up to MAX_OWNERS owners of open circuits, or of paced ones. Any thread may call it."""
-    circuits = limits.circuits.tripped.copy().items()
-    owners = Counter(owner_of(slot) for slot, circuit in circuits if bool(circuit.opened_ms) == is_open)
+    owners = Counter(owner_of(slot) for slot, one in limits.circuits.described().items() if one.is_breaker == is_open)
     found = []
     for slot, count in sorted(owners.items())[:MAX_OWNERS]:
         scope, number = divmod(slot, 1 << 32)

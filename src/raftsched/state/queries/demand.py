@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import reduce
 
-from raftsched.state.scheduler.circuits import pair_parts
 from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import RATE_WINDOW_MS, Flow
 from raftsched.state.scheduler.queues import Queues
+from raftsched.state.scheduler.scopes import Scope
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.queues import history_rows, lane_keys
@@ -23,7 +23,7 @@ MAX_LEASABLE = 100_000
 IDLE_AFTER_MS = 300_000
 # Workers report the run times, so their sum can be anything.
 _MAX_RECENT = 1_000_000
-# Turns a handler's slot into one that only its lanes under a tripped circuit share.
+# Turns a handler's slot into one that only its lanes under an open circuit share.
 _FAILING = 1 << 64
 
 
@@ -35,8 +35,8 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
     """
     taken: Counter[int] = Counter()
     total = 0
-    # A lane's key may lack its namespace, so a tenant's handler counts as failing if it does in any namespace.
-    failing = {pair_parts(slot) for slot in limits.circuits.tripped.copy() if slot < 0}
+    # A lane's key may lack its namespace, so work counts as failing if it does in any namespace.
+    failing = {one.scope._replace(namespace=0): one.most_leased for one in limits.circuits.described().values()}
     for lane, count in waiting:
         capacities = _capacities(lane, limits, failing, now_ms)
         admitted = min([count, *(capacity - taken[slot] for slot, capacity in capacities.items())])
@@ -48,23 +48,27 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
     return total
 
 
-def _capacities(lane: bytes, limits: Limits, failing: set[tuple[int, int]], now_ms: int) -> dict[int, int]:
+def _capacities(lane: bytes, limits: Limits, failing: dict[Scope, int], now_ms: int) -> dict[int, int]:
     """Returns the remaining capacity of each limit that applies to the lane, by the limit's slot."""
     handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
     tenant = keys.unpack_small_id(lane[lane_keys.LANE_TENANT])
-    slots = queue_slot(lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
+    slots = queue_slot(queue := lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
     capacities = {
         slot: capacity for slot in slots if (capacity := limits.configured_capacity(slot, now_ms)) is not None
     }
-    if (tenant, handler) in failing or any(slot in limits.circuits.tripped for slot in slots):
+    if failing and (covering := failing.keys() & {Scope(queue), Scope(tenant=tenant), *_of_handler(handler, tenant)}):
         # Probes and the recovery need the slots that the handler had when it began to fail.
-        baseline = limits.circuits.baselines.get(slot := handler_slot(handler))
-        capacities[_FAILING | slot] = max(1, (baseline.most_leased if baseline else 0) - limits.leased(slot))
+        slot = handler_slot(handler)
+        capacities[_FAILING | slot] = max(1, max(map(failing.__getitem__, covering)) - limits.leased(slot))
     if concurrency_key:
         # A lane's key does not have the rate, so a rate counts only while its bucket is empty.
         is_empty = limits.key_buckets.lacks_token(slot := key_slot(concurrency_key), now_ms)
         capacities[slot] = 0 if is_empty else limits.key_capacity(concurrency_key, concurrency_limit)
     return capacities
+
+
+def _of_handler(handler: int, tenant: int) -> tuple[Scope, Scope]:
+    return Scope(handler=handler), Scope(handler=handler, tenant=tenant)
 
 
 def recent_slots(view: View, queues: Queues, names: Iterable[str], now_ms: int) -> int:

@@ -15,6 +15,7 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `creation`: validating and writing new jobs.
 * `dependencies`: starting jobs when their upstreams finish.
 * `occurrences`: catch-up, overlap, start deadlines and skips.
+* `circuits`: pacing failing handlers, opening circuit breakers, and ejecting broken workers.
 * `executions`: leases, attempts, retries and dead letters.
 * `jobs`: lookups, and records that many rules read.
 * `due_index`: the index of waiting jobs and retries.

@@ -49,7 +49,7 @@ The other parts:
   skip the lanes that it cannot run.
 * Executions that may have crashed their workers wait in separate ready queues (`suspects.py`). So do parents that
   may exceed a concurrency limit (state/rules/executions/borrowing.py).
-* `circuits.py` limits failing work to the rate in `baselines.py`, or to the probes of `breaker_probes.py`.
+* `circuits.py` and `worker_circuits.py` limit failing work and failing workers to the probes of `probes.py`.
 * `buckets.py` has the token buckets of concurrency keys, and of the tenants under the default limit.
 * `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
 

@@ -15,8 +15,9 @@ import numpy as np
 
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
-from raftsched.state.scheduler.limits import Allowance, pair_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, tenant_slot
 from raftsched.state.scheduler.ring import order_after
+from raftsched.state.scheduler.scopes import OF_PAIR, OF_TENANT, slots_over
 from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.rule import ordered
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
@@ -52,10 +53,10 @@ class Window:
         self._allowance, self._wait = allowance, wait
         if allowance.limited:
             self._throttle_handlers()
-        # The lane groups that this lease skips, and those in which a tenant's lane may have a limit of its own.
+        if allowance.circuits.open:
+            self._throttle_circuits()
+        # The lane groups that this lease skips.
         self._barred = foreign | ready.throttled_groups
-        paced = allowance.paced_handlers
-        self._paced = [one for one in ready.groups.values() if one.handler_id in paced] if paced else []
         # The window begins after `_start`, and has been searched up to `_position`. `_left` is explained in `cursors`.
         self._left = cursors.get(USED, 0)
         self._start = self._position = cursors[LAST] if self._left else -1
@@ -139,6 +140,25 @@ class Window:
                 ready.throttled_groups.add(ready.groups[number])
                 self._wait(slot, (ready.unthrottle_group, number))
 
+    def _throttle_circuits(self) -> None:
+        ready, allowance = self.ready, self._allowance
+        for number, group in ready.groups.items():
+            _, of_handler, _, of_queue = slots_over(ready.queue, 0, group.handler_id, group.namespace_id)
+            for slot in (of_handler, of_queue):
+                if slot in allowance.limited and not allowance.left(slot):
+                    ready.throttled_groups.add(group)
+                    self._wait(slot, (ready.unthrottle_group, number))
+
+    def _throttle_tenants_circuits(self, queue: TenantQueue) -> None:
+        ready, allowance = self.ready, self._allowance
+        for lane in queue.lanes:
+            group = ready.groups[lane >> KEY_BITS]
+            of_pair, _, of_tenant, _ = slots_over(0, queue.tenant, group.handler_id, group.namespace_id)
+            for slot in (of_pair, of_tenant):
+                if slot in allowance.limited and queue.is_open(lane) and not allowance.left(slot):
+                    ready.throttle_lane(queue, lane)
+                    self._wait(slot, (ready.unthrottle_lane_of, lane | queue.tenant))
+
     @cached_property
     def _unbarred(self) -> set[int]:
         return {group.keyless_lane for group in self.ready.groups.values() if group not in self._barred}
@@ -152,11 +172,8 @@ class Window:
         if (allowance.has_default or slot in allowance.limited) and not allowance.left(slot):
             self.throttle_tenant(queue)
             return {}
-        for group in self._paced:
-            lane, slot = group.keyless_lane, pair_slot(queue.tenant, group.handler_id, group.namespace_id)
-            if slot in allowance.limited and queue.is_open(lane) and not allowance.left(slot):
-                self.ready.throttle_lane(queue, lane)
-                self._wait(slot, (self.ready.unthrottle_lane_of, lane | queue.tenant))
+        if allowance.circuits.open and (OF_PAIR in allowance.circuits.kinds or OF_TENANT in allowance.circuits.kinds):
+            self._throttle_tenants_circuits(queue)
         if not self._barred and not queue.throttled_lanes:
             return queue.lanes
         throttled = queue.throttled_lanes or ()

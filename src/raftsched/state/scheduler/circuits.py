@@ -1,119 +1,109 @@
-"""Circuits: the rate limits that failing work imposes on itself. rules/executions/failing_handlers.py sets them.
+"""Keeps the circuits of work, and lets each open one limit its scope (scopes.py) by a token bucket.
 
-A *circuit* counts the recent failures under a slot (limits.py). With enough of them it *trips*, and limits the slot by
-a token bucket. A tripped circuit is in one of two states:
-
-* *Paced*: its rate is that at which the handler succeeded before, the handler's *baseline*.
-* *Open*, only under a circuit breaker: its rate admits a few probes.
-
-A lease takes a token. A success or a release gives it back, so a successful probe admits the next one at once.
+rules/circuits/ decides when they open and close. A lease takes a token, and probes.py chooses the execution.
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
 from heapq import nsmallest
+from typing import NamedTuple
 
-from raftsched.model.limits import HOUR_MS
+import numpy as np
+
 from raftsched.model.sums import add_count
-from raftsched.store.cursors import keys_with_prefix
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.scheduler import scopes
+from raftsched.state.scheduler.scopes import Columns, Scope
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues import circuit_rows
-from raftsched.store.queues.circuit_rows import META_BASELINE, META_CIRCUIT, Baseline, Circuit
+from raftsched.store.queues.circuit_rows import Circuit
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
 from raftsched.store.writer import Writer
 
 # Beyond this many circuits, the least important tenth is removed.
 MAX_CIRCUITS = 10_000
-# A circuit is removed after this long without a failure.
-IDLE_MS, OPEN_IDLE_MS = 600_000, HOUR_MS
 # Expiry times are rounded up to this, so that all circuits are searched at most once in that time.
 _EXPIRY_STEP_MS = 60_000
 
 
-def pair_parts(slot: int) -> tuple[int, int]:
-    """Returns the tenant and the handler of a `pair_slot`."""
-    return ~slot & 0xFFFF_FFFF, ~slot >> 32 & 0xFFFF_FFFF
+class OpenCircuit(NamedTuple):
+    """What queries say about an open circuit, at any level. Unless it is a breaker, its handler is *paced*."""
+
+    scope: Scope
+    is_breaker: bool
+    # These two are 0 if the level does not store them.
+    opened_ms: int
+    failed_execution: int
+    most_leased: int
 
 
 def _expiry_ms(circuit: Circuit) -> int:
-    idle_ms = OPEN_IDLE_MS if circuit.opened_ms else IDLE_MS
-    return -(-(circuit.failed_ms + idle_ms) // _EXPIRY_STEP_MS) * _EXPIRY_STEP_MS
+    return -(-circuit.expires_ms // _EXPIRY_STEP_MS) * _EXPIRY_STEP_MS
 
 
 class Circuits:
-    """The stored circuits and baselines, with a complete copy in memory. Only the core thread changes them.
+    """The stored circuits, with a complete copy in memory. Only the core thread changes them.
 
-    A rule changes a row in place, and then calls `put` or `put_baseline`. If a slot's capacity may have grown, the rule
-    also passes the slot to `ApplyContext.limits_eased`.
+    If a change may have raised a slot's capacity, the caller must pass that slot to `ApplyContext.limits_eased`.
 
     Invariant: a slot's capacity depends only on its circuit and the time. `limited`, which `Limits` shares, has the
-    slots that are in `tripped` or in `configured`.
+    slots of `open`.
     """
 
-    def __init__(self, writer: Writer, limited: set[int], configured: Container[int]) -> None:
-        self._writer = writer
-        self._limited, self._configured = limited, configured
-        # By slot: all circuits, and those that are paced or open.
+    # Whether an execution under an open circuit leaves its concurrency key to others (key_queues.py).
+    frees_keys = True
+
+    def __init__(self, writer: Writer, limited: set[int]) -> None:
+        self._writer, self._limited = writer, limited
+        # By slot: all circuits, and the open ones.
         self.by_slot: dict[int, Circuit] = {}
-        self.tripped: dict[int, Circuit] = {}
-        # By handler id: the number of its tripped pairs. Holds no zeros.
-        self.tripped_pairs: dict[int, int] = {}
+        self.open: dict[int, Circuit] = {}
+        # The number of circuits by the kind of their scope. Holds no zeros.
+        self.kinds: dict[int, int] = {}
+        # The slots that the current command has opened or closed. `ApplyContext.flush` empties it.
+        self.switched: set[int] = set()
         # No circuit expires before this time. It may differ between replicas, and only saves searches.
         self._earliest_ms = 0
-        # By the slot of a handler. A baseline is kept as long as the handler's name.
-        self.baselines = {slot: Baseline(*circuit_rows.BASELINE.unpack(row)) for slot, row in self._rows(META_BASELINE)}
-        for slot, row in self._rows(META_CIRCUIT):
-            self._keep(slot, Circuit.unpack(row))
-
-    def _rows(self, prefix: bytes) -> Iterator[tuple[int, bytes]]:
-        cursor = self._writer.cursor(self._writer.tables.meta)
-        return ((circuit_rows.slot_of(key), cursor.value()) for key in keys_with_prefix(cursor, prefix))
+        for slot, circuit in circuit_rows.read_of_work(writer):
+            self._keep(slot, circuit)
+        self.switched.clear()
 
     def _keep(self, slot: int, circuit: Circuit) -> None:
+        if slot not in self.by_slot:
+            add_count(self.kinds, Scope.of(slot).kind, 1)
         self.by_slot[slot] = circuit
         self._earliest_ms = min(self._earliest_ms, _expiry_ms(circuit))
-        if circuit.rate and slot not in self.tripped:
-            self.tripped[slot] = circuit
+        if not circuit.opened_ms:
+            self._close(slot)
+        elif slot not in self.open:
+            self.open[slot] = circuit
             self._limited.add(slot)
-            if slot < 0:
-                add_count(self.tripped_pairs, pair_parts(slot)[1], 1)
-        elif not circuit.rate:
-            self._lift(slot)
+            self.switched.add(slot)
 
-    def _lift(self, slot: int) -> None:
-        if self.tripped.pop(slot, None) and slot < 0:
-            add_count(self.tripped_pairs, pair_parts(slot)[1], -1)
-        if slot not in self._configured:
-            self._limited.discard(slot)
+    def _close(self, slot: int) -> None:
+        if self.open.pop(slot, None):
+            self._limited.remove(slot)
+            self.switched.add(slot)
 
     def put(self, slot: int, circuit: Circuit) -> None:
         self._keep(slot, circuit)
-        self._writer.put(self._writer.tables.meta, circuit_rows.key_of(META_CIRCUIT, slot), circuit.pack())
-
-    def put_baseline(self, slot: int, baseline: Baseline) -> None:
-        self.put_baselines({slot: baseline})
-
-    def put_baselines(self, changed: Mapping[int, Baseline]) -> None:
-        self.baselines.update(changed)
-        keys = [circuit_rows.key_of(META_BASELINE, slot) for slot in changed]
-        self._writer.put_each(self._writer.tables.meta, keys, [*map(Baseline.pack, changed.values())])
+        self._writer.put(self._writer.tables.meta, circuit_rows.work_key(slot), circuit.pack())
 
     def remove(self, slots: Iterable[int]) -> list[int]:
         """Removes circuits, and returns their slots."""
         for slot in (removed := sorted(slots)):
             del self.by_slot[slot]
-            self._writer.delete(self._writer.tables.meta, circuit_rows.key_of(META_CIRCUIT, slot))
-            self._lift(slot)
+            add_count(self.kinds, Scope.of(slot).kind, -1)
+            self._writer.delete(self._writer.tables.meta, circuit_rows.work_key(slot))
+            self._close(slot)
         return removed
 
-    def remove_baselines(self, slots: set[int]) -> None:
-        for slot in sorted(self.baselines.keys() & slots):
-            del self.baselines[slot]
-            self._writer.delete(self._writer.tables.meta, circuit_rows.key_of(META_BASELINE, slot))
-
     def excess(self) -> list[int]:
-        """Returns the slots to remove beyond MAX_CIRCUITS. Old pairs that have not tripped go first."""
+        """Returns the slots to remove beyond MAX_CIRCUITS. Closed circuits go first, and among them tenants'."""
         if (excess := len(self.by_slot) - MAX_CIRCUITS) <= 0:
             return []
-        ranked = ((bool(one.rate), slot > 0, one.failed_ms, slot) for slot, one in self.by_slot.items())
+        each = self.by_slot.items()
+        ranked = ((bool(one.opened_ms), not Scope.of(slot).tenant, one.expires_ms, slot) for slot, one in each)
         return [rank[-1] for rank in nsmallest(excess + MAX_CIRCUITS // 10, ranked)]
 
     def expired(self, now_ms: int) -> list[int]:
@@ -121,40 +111,62 @@ class Circuits:
         if now_ms < self._earliest_ms:
             return []
         expiries_ms = {slot: _expiry_ms(circuit) for slot, circuit in self.by_slot.items()}
-        self._earliest_ms = min(expiries_ms.values(), default=now_ms + IDLE_MS)
+        self._earliest_ms = min(expiries_ms.values(), default=now_ms + _EXPIRY_STEP_MS)
         return sorted(slot for slot, expiry_ms in expiries_ms.items() if expiry_ms <= now_ms)
 
     def rewind(self, by_ms: int) -> list[int]:
-        """Moves all circuits' times back with the clock, and returns the tripped slots."""
+        """Moves all circuits' times back with the clock, and returns the open slots."""
         for slot, circuit in sorted(self.by_slot.items()):
-            circuit.streak_ms -= by_ms
-            circuit.failed_ms -= by_ms
-            circuit.at_ms -= by_ms
-            circuit.opened_ms = circuit.opened_ms and max(1, circuit.opened_ms - by_ms)
+            for field in ("began_ms", "expires_ms", "opened_ms", "at_ms", "wary_until_ms", "trial_end_ms"):
+                setattr(circuit, field, (time_ms := getattr(circuit, field)) and max(1, time_ms - by_ms))
             self.put(slot, circuit)
-        return sorted(self.tripped)
+        return sorted(self.open)
+
+    def covering(self, columns: Columns, wanted: Container[int]) -> Iterator[tuple[int, Ints]]:
+        """Yields the `wanted` slots of circuits that cover any of the items, narrowest first, with their positions."""
+        kinds = {*self.kinds, *(Scope.of(slot).kind for slot in self.switched)}
+        for kind in [*filter(kinds.__contains__, scopes.KINDS)]:
+            slots = scopes.slots_by_id(kind, columns, ids := scopes.ids_of(kind, columns))
+            if any(map(wanted.__contains__, slots.values())):
+                yield from ((slots[one], own) for one, own in arrays.positions_by_value(ids) if slots[one] in wanted)
+
+    def are_covered(self, records: Records, wanted: Container[int] | None = None) -> Mask:
+        """Returns which READY records are under one of the `wanted` slots, by default under an open circuit."""
+        found = np.zeros(len(records), np.bool_)
+        for _, own in self.covering(lambda name: arrays.ints(records[name]), self.open if wanted is None else wanted):
+            found[own] = True
+        return found
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
-        """Returns how many more executions the slot's circuit admits now, or None unless it has tripped."""
-        circuit = self.tripped.get(slot)
+        """Returns how many more executions the slot's circuit admits now, or None unless it is open."""
+        circuit = self.open.get(slot)
         return content_at(circuit, now_ms) // EXECUTION if circuit else None
 
     def refill_ms(self, slot: int, now_ms: int, spent: int) -> int | None:
         """Returns the time of the next token, if the slot's circuit has none once `spent` more have been leased."""
-        circuit = self.tripped.get(slot)
+        circuit = self.open.get(slot)
         if circuit is None or (missing := (spent + 1) * EXECUTION - content_at(circuit, now_ms)) <= 0:
             return None
         return now_ms - (-missing // circuit.rate)
 
-    def add_tokens(self, counts: Mapping[int, int], now_ms: int) -> list[int]:
-        """Adds or takes tokens for tripped circuits, and returns their slots."""
-        for slot in (slots := sorted(counts)):
-            circuit = self.tripped[slot]
-            circuit.content = max(0, content_at(circuit, now_ms) + counts[slot] * EXECUTION)
-            circuit.at_ms = now_ms
-            self.put(slot, circuit)
-        return slots
+    def charge(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
+        """Takes the tokens of leased executions, or with the sign -1 refunds them. Returns the circuits' slots."""
+        counts = {slot: sign * len(own) for slot, own in self.covering(profiles.__getitem__, self.open)}
+        for slot, count in counts.items():
+            self.open[slot].turn += max(0, count)
+            self.add_tokens(slot, -count, now_ms)
+        return [*counts]
 
-    def open_slots(self) -> list[int]:
-        """Any thread may call it."""
-        return sorted(slot for slot, circuit in self.tripped.copy().items() if circuit.opened_ms)
+    def add_tokens(self, slot: int, count: int, now_ms: int) -> None:
+        circuit = self.open[slot]
+        circuit.content, circuit.at_ms = max(0, content_at(circuit, now_ms) + count * EXECUTION), now_ms
+        self.put(slot, circuit)
+
+    def described(self, slots: Iterable[int] | None = None) -> Mapping[int, OpenCircuit]:
+        """Returns the open circuits by slot: all, or those among `slots`. Any thread may call it."""
+        found = self.open.copy() if slots is None else {slot: self.open.get(slot) for slot in slots}
+        return {
+            slot: OpenCircuit(Scope.of(slot), bool(one.is_proven), one.opened_ms, one.execution, one.most_leased)
+            for slot, one in found.items()
+            if one
+        }

@@ -6,15 +6,17 @@ a lease exhausts a limit, the slots that its lanes have won are divided again am
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
 
-from raftsched.state.scheduler.limits import Allowance, handler_slot, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler import scopes
+from raftsched.state.scheduler.limits import Allowance, handler_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.competitors import Lanes
-from raftsched.state.scheduler.shares.ledgers import Resource, hashed, ledgers_of
+from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
 from raftsched.state.scheduler.shares.tiers import Division, runs_of
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
@@ -116,13 +118,10 @@ class LimitedLanes:
 
     def _find_scopes(self) -> Iterator[_Scope]:
         lanes = self._lanes
-        if self._allowance.paced_handlers:
-            is_paced = arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
-            # All other lanes get the id 0 and the slot 0, which has no limit.
-            ids = (hashed(lanes.namespace) + (lanes.handler << 32 | lanes.tenant)) * is_paced
-            columns = (one[is_paced].tolist() for one in (lanes.tenant, lanes.handler, lanes.namespace))
-            slots = {0: 0} | dict(zip(ids[is_paced].tolist(), map(pair_slot, *columns), strict=True))
-            yield from self._scope(Resource.RATE, ids, slots.__getitem__)
+        circuits, columns = self._allowance.circuits, partial(getattr, lanes)
+        for kind in filter(circuits.kinds.__contains__, scopes.KINDS) if circuits.open else ():
+            ids = scopes.ids_of(kind, columns)
+            yield from self._scope(Resource.RATE, ids, scopes.slots_by_id(kind, columns, ids).__getitem__)
         yield from self._scope(Resource.HANDLER, lanes.handler, handler_slot)
         yield from self._scope(Resource.TENANT, lanes.tenant, tenant_slot)
         yield from self._scope(Resource.QUEUE, lanes.queue, queue_slot)

@@ -1,10 +1,10 @@
-"""Says what an ejected worker (outliers.py) may lease: probes, and the work of the pools that it is still in."""
+"""Says what an ejected worker (worker_circuits.py) may lease: probes, and the work of the pools that it is still in."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.store.queues.outlier_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 
 
 def remaining(

@@ -4,6 +4,9 @@ A *key queue* has the ready executions of one key and priority, whatever their q
 ones, for which the key has capacity, are *admitted*: they are also in the lanes, like executions without a key. So a
 handler gets the same share with a million keys as with none.
 
+An execution under an open circuit (circuits.py) is *stopped*. It keeps no place, like one in a backoff: the key also
+admits the waiters behind it that are not stopped, among its first _MOST_ADMITTED.
+
 Suspects and borrowers have their own ready queues (suspects.py), and so their own parts of a key queue. The parts are
 merged to decide what is admitted.
 """
@@ -19,7 +22,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints, Records
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues.ready_blocks import LANE_FLAGS, READY
 
 # An execution in a key queue: its entry for a lane, and the other fields of its READY record.
@@ -33,6 +36,8 @@ _SHORT_BYTES = 64 * WAITER_BYTES
 
 # Returns how many more executions a key admits, given the key, and the queue, limit and rate of its first execution.
 Capacity = Callable[[int, int, int, int], int]
+# Returns which of some waiters are stopped. None stands for a function that finds none.
+AreStopped = Callable[[Records], Mask] | None
 
 
 class KeyQueues:
@@ -119,7 +124,7 @@ class KeyQueues:
         return bool(self._changed)
 
     def admit(
-        self, capacity: Capacity, newest_popped: Mapping[int, int], *, overtakes: bool
+        self, capacity: Capacity, newest_popped: Mapping[int, int], are_stopped: AreStopped, *, overtakes: bool
     ) -> tuple[Records, Records]:
         """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now.
 
@@ -143,7 +148,7 @@ class KeyQueues:
                     del queues[key]
                     continue
                 others = [part for peer in elsewhere if (part := peer.get(key))] if elsewhere else ()
-                count = _count_admitted(key, waiters, others, capacity)
+                count = _count_admitted(key, waiters, others, capacity, are_stopped)
                 if count < size:
                     admitted[key] = count
                 after.append(waiters[: count * WAITER_BYTES])
@@ -161,6 +166,20 @@ class KeyQueues:
         columns = (records[field].tolist() for field in ("queue", "handler", "namespace"))
         for (queue, handler, namespace), count in Counter(zip(*columns, strict=True)).items():
             add_count(self.blocked, (queue, self._handler_name(handler), namespace), sign * count)
+
+    def packed(self, rank: int, key: int) -> lanes.Entries:
+        """Returns the waiters of a key queue, without a copy."""
+        return self._waiters[rank][key]
+
+    def partly_covered(self, are_covered: Callable[[Records], Mask]) -> list[int]:
+        """Returns the keys whose admissions may change if the covered waiters are stopped, or are no longer."""
+        has_peers = any(self.peers())
+        queues = (one for own in self._waiters.values() for one in own.values() if has_peers or len(one) > WAITER_BYTES)
+        if not len(waiters := _unpack(one[: _MOST_ADMITTED * WAITER_BYTES] for one in queues)):
+            return []
+        keys, is_covered = waiters["concurrency_key"], are_covered(waiters)
+        found = keys[is_covered] if has_peers else np.intersect1d(keys[is_covered], keys[~is_covered])
+        return [*set(found.tolist())]
 
     def has_waiters(self, key: int) -> bool:
         return any(queues.get(key) for queues in self._waiters.values())
@@ -270,19 +289,32 @@ def _without_overlap(before: bytes, after: lanes.Entries) -> tuple[bytes, lanes.
     return before[:start] + before[start + size :], after[size:]
 
 
-def _count_admitted(key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity) -> int:
+def _count_admitted(
+    key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity, are_stopped: AreStopped
+) -> int:
     """Returns how many of the waiters have a place. `others` has the other parts of their key queue."""
     queue, limit, rate = _TERMS.unpack_from(waiters)
     if others:
         _, limit, rate = _TERMS.unpack_from(min(waiters, *others))
     size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LANE_FLAGS, rate))) * WAITER_BYTES
-    own = leading = bytes(waiters[:size])
-    for part in others if size else ():
-        leading = bytes(lanes.merged(leading, bytes(part[:size]), WAITER)[:size])
+    leading = _leading([waiters, *others], size) if others else bytes(waiters[:size])
+    if are_stopped and size and (others or size < len(waiters)) and are_stopped(_unpack([leading])).any():
+        leading = _leading([waiters, *others], _MOST_ADMITTED * WAITER_BYTES)
+        free = (~are_stopped(_unpack([leading]))).nonzero()[0][: size // WAITER_BYTES]
+        size = max(size, (free.item(-1) + 1) * WAITER_BYTES) if len(free) else size
+        leading = leading[:size]
     count = _count_alike(leading) if len(leading) > WAITER_BYTES else len(leading) // WAITER_BYTES
     if not (others and count):
         return count
-    return int(np.count_nonzero(_unpack([own])["execution"] <= _unpack([leading])["execution"][count - 1]))
+    return int(np.count_nonzero(_unpack([waiters[:size]])["execution"] <= _unpack([leading])["execution"][count - 1]))
+
+
+def _leading(parts: Sequence[lanes.Entries], size: int) -> bytes:
+    """Returns the first `size` bytes of a key queue, given its parts."""
+    found = bytes(parts[0][:size])
+    for part in parts[1:] if size else ():
+        found = bytes(lanes.merged(found, bytes(part[:size]), WAITER)[:size])
+    return found
 
 
 def _count_alike(packed: lanes.Entries) -> int:

@@ -15,15 +15,16 @@ from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from heapq import nsmallest
-from itertools import compress, filterfalse, repeat
-from operator import attrgetter, invert, lshift, or_
+from itertools import filterfalse
+from operator import attrgetter
 
 from raftsched.model.limits import ALL_HANDLERS, DEFAULT_LIMIT_TENANT
 from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
-from raftsched.state.scheduler.circuits import Circuits, pair_parts
+from raftsched.state.scheduler.circuits import Circuits
+from raftsched.state.scheduler.scopes import Scope, slots_over
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.jobs import key_holders
@@ -67,22 +68,17 @@ def keys_among(slots: Iterable[int]) -> list[int]:
     return [slot - _KEY for slot in slots if slot > _KEY]
 
 
-def pair_slot(tenant: int, handler: int, namespace: int) -> int:
-    """Returns the slot of one tenant's executions of one handler. It is negative, so it equals no other slot.
-
-    Each namespace has its own pairs, because its handlers may call other services, on other workers.
-    """
-    return ~(namespace << 64 | handler << 32 | tenant)
-
-
 def lane_slots(queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, ...]:
-    """Returns the slots whose limits and circuits cover a lane, the most specific first."""
-    return pair_slot(tenant, handler, namespace), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
+    """Returns the slots whose circuits and limits cover a lane."""
+    return *slots_over(queue, tenant, handler, namespace), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
 
 
 def owner_of(slot: int) -> int:
-    """Returns the slot of the limit whose circuit breaker covers a slot. For a pair, that is its handler's."""
-    return _HANDLER | pair_parts(slot)[1] if slot < 0 else slot
+    """Returns the slot of the limit whose circuit breaker would cover a circuit's slot."""
+    if slot > 0:
+        return slot
+    queue, _, handler, tenant = Scope.of(slot)
+    return _HANDLER | handler if handler else _TENANT | tenant if tenant else _QUEUE | queue
 
 
 def _is_of_tenant(slot: int) -> bool:
@@ -115,6 +111,9 @@ class Limits:
     exception until `_counts_tenants` is set. The counts also include the stopping handlers.
     """
 
+    # ApplyContext loads those of its level.
+    circuits: Circuits
+
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
@@ -124,9 +123,10 @@ class Limits:
         # By slot: the number of LEASED and RUNNING executions. Holds no zeros.
         self._leased: dict[int, int] = {}
         self.slots: Container[int] = self._limits
-        # The slots that have a row or a tripped circuit.
+        # The slots that have a row or an open circuit.
         self.limited: set[int] = set()
-        self.circuits = Circuits(writer, self.limited, self._limits)
+        # The row of the handler `*`.
+        self._all_handlers: limit_rows.LimitRow | None = None
         # The keys of the limits that have a circuit breaker.
         self.breakers: set[bytes] = set()
         self.leased_by_slot: Mapping[int, int] = self._leased
@@ -211,6 +211,7 @@ class Limits:
     def _keep(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
         self._limits[slot] = (key, row)
         self.limited.add(slot)
+        self._all_handlers = row if key == ALL_HANDLERS_KEY else self._all_handlers
         (self.breakers.add if row.circuit_breaker else self.breakers.discard)(key)
         if _is_of_tenant(slot) and self.weights.get(row.id) != row.weight:
             self.weights[row.id], self._heaviest = row.weight, None
@@ -222,7 +223,8 @@ class Limits:
     def delete(self, slot: int) -> None:
         key, row = self._limits.pop(slot)
         self.breakers.discard(key)
-        if slot not in self.circuits.tripped:
+        self._all_handlers = None if key == ALL_HANDLERS_KEY else self._all_handlers
+        if slot not in self.circuits.open:
             self.limited.remove(slot)
         if _is_of_tenant(slot):
             del self.weights[row.id]
@@ -231,45 +233,25 @@ class Limits:
         self._writer.delete(self._table, key)
 
     def has_breaker(self, slot: int) -> bool:
-        row = self.find(owner := owner_of(slot))
-        return bool(row and row.circuit_breaker) or (owner >= _HANDLER and ALL_HANDLERS_KEY in self.breakers)
+        """Whether a circuit's slot is under a circuit breaker."""
+        row = self._deciding_row(owner_of(slot))
+        return row is not None and row.circuit_breaker
 
-    def unguarded_circuits(self) -> list[int]:
-        """Returns the slots of the open circuits whose breakers are gone."""
-        return [*filterfalse(self.has_breaker, self.circuits.open_slots())]
+    def ignores_streaks(self, handler: int) -> bool:
+        row = self._deciding_row(_HANDLER | handler) if self._limits else None
+        return row is not None and row.ignore_streaks
+
+    def _deciding_row(self, slot: int) -> limit_rows.LimitRow | None:
+        """A handler whose own limit says nothing about failures follows the limit of the handler `*`."""
+        row = self.find(slot)
+        return row if slot < _HANDLER or (row and (row.circuit_breaker or row.ignore_streaks)) else self._all_handlers
 
     def open_circuits(self) -> Counter[bytes]:
-        """Counts the open circuits by the key of each limit whose breaker covers them. Any thread may call it."""
-        owners = [*map(owner_of, self.circuits.open_slots())]
+        """Counts the open breakers by the key of each limit that covers them. Any thread may call it."""
+        owners = [owner_of(slot) for slot, one in self.circuits.described().items() if one.is_breaker]
         counts = Counter(found[0] for found in map(self._limits.get, owners) if found and found[1].circuit_breaker)
         counts[ALL_HANDLERS_KEY] = sum(owner >= _HANDLER for owner in owners)
         return counts
-
-    def forget_circuits(self, slots: set[int]) -> list[int]:
-        """Removes the circuits and baselines of names whose ids have been freed. Returns the circuits' slots."""
-        self.circuits.remove_baselines(slots)
-        return self.circuits.remove(
-            slot
-            for slot in self.circuits.by_slot
-            if owner_of(slot) in slots or (slot < 0 and _TENANT | pair_parts(slot)[0] in slots)
-        )
-
-    def positions_by_slot(self, profiles: ProfileColumns, wanted: Mapping[int, object]) -> list[tuple[int, Ints]]:
-        """Returns those `wanted` slots of circuits that cover any of the profiles, with the profiles' positions."""
-        handlers, tenants = profiles["handler"], profiles["tenant"]
-        columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
-        found = [(slot, own) for column in columns for slot, own in arrays.positions_by_value(column) if slot in wanted]
-        # This is `pair_slot` without a Python call for each profile. The slots do not fit into an array.
-        namespaces = map(lshift, profiles["namespace"].tolist(), repeat(64))
-        slots = [*map(invert, map(or_, namespaces, (handlers << 32 | tenants).view("u8").tolist()))]
-        by_pair: dict[int, list[int]] = {}
-        for at in compress(range(len(slots)), map(wanted.__contains__, slots)):
-            by_pair.setdefault(slots[at], []).append(at)
-        return found + [(slot, arrays.ints(own)) for slot, own in sorted(by_pair.items())]
-
-    def _charge_circuits(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
-        found = self.positions_by_slot(profiles, self.circuits.tripped)
-        return self.circuits.add_tokens({slot: -sign * len(own) for slot, own in found}, now_ms)
 
     def leased(self, slot: int) -> int:
         """Counts leased executions and stopping handlers. Tenants are counted only once any tenant has a limit."""
@@ -382,7 +364,7 @@ class Limits:
             for (key, per_1000_s), count in Counter(pairs).items():
                 of_keys.setdefault(_KEY | key, []).append((rate_of(per_1000_s), sign * count))
             self.key_buckets.charge(of_keys, now_ms)
-        of_circuits = self._charge_circuits(profiles, sign, now_ms) if self.circuits.tripped else ()
+        of_circuits = self.circuits.charge(profiles, sign, now_ms) if self.circuits.open else ()
         return [*of_tenants, *of_keys, *of_circuits]
 
     def _under_default(self, slots: Mapping[int, int], default: limit_rows.LimitRow) -> list[int]:
@@ -471,13 +453,10 @@ class Allowance:
     def __init__(self, limits: Limits, now_ms: int) -> None:
         self._limits = limits
         self.now_ms = now_ms
-        # The slots that have a row or a tripped circuit, and the weights of the tenants that have a row.
+        # The slots that have a row or an open circuit, and the weights of the tenants that have a row.
         self.limited, self.weights = limits.limited, limits.weights
         self.weight, self.heaviest_tenants = limits.weight, limits.heaviest_tenants
-        # By slot: the circuits that have tripped.
-        self.circuits = limits.circuits.tripped
-        # The ids of the handlers for which a `pair_slot` is in `limited`.
-        self.paced_handlers = limits.circuits.tripped_pairs
+        self.circuits = limits.circuits
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}
         self._capacities: dict[int, int] = {}

@@ -70,6 +70,8 @@ class ReadyQueue:
         self.cursors = cursors
         self.accounts = accounts
         self.suspicion = suspicion
+        # ApplyContext sets the class of its level.
+        self.selector = Selector
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()
@@ -162,14 +164,18 @@ class ReadyQueue:
             return
         leaving, self._leaving = self._leaving, {}
         columns = self._catalog.columns(arrays.ints(list(leaving.values())))
-        keyless, keyed, _ = self._split(self._records_of(arrays.ints(list(leaving)), columns))
-        for queue, rank, entries in self._leave_lanes(keyless):
+        for queue, rank, entries in self._leave(self._records_of(arrays.ints(list(leaving)), columns)):
             self._release(queue, rank, entries)
+
+    def _leave(self, records: Records) -> Iterator[tuple[int, int, bytes]]:
+        """Yields (queue, rank, entries) while it removes the records' executions from their lanes and key queues."""
+        keyless, keyed, _ = self._split(records)
+        yield from self._leave_lanes(keyless)
         if len(keyed):
             waiters = self.key_queues.remove(keyed)
             self._admit(self._key_capacity)
             for queue, rank, own in key_queues.entries_by_priority(waiters):
-                self._release(queue, rank, own.tobytes())
+                yield queue, rank, own.tobytes()
 
     def _split(self, records: Records) -> tuple[Records, Records, Mask | None]:
         """Returns the records for the lanes, those for the key queues, and the mask of the latter if there are any."""
@@ -210,7 +216,9 @@ class ReadyQueue:
         """Makes the lanes follow the changed key queues. `popped` has admitted executions that have left them."""
         newest = {} if popped is None else dict(sorted(popped[["concurrency_key", "execution"]].tolist()))
         # The older executions of a borrower's key may wait for the very limit that only the borrower can free.
-        before, after = self.key_queues.admit(capacity, newest, overtakes=bool(self.suspicion & BORROWS))
+        overtakes, circuits = bool(self.suspicion & BORROWS), self._stats.limits.circuits
+        are_stopped = circuits.are_covered if circuits.open and circuits.frees_keys else None
+        before, after = self.key_queues.admit(capacity, newest, are_stopped, overtakes=overtakes)
         present = before if popped is None else key_queues.except_for(before, popped["execution"])
         if len(entering := key_queues.except_for(after, present["execution"])):
             self._enter_lanes(key_queues.without_keys(entering), arrays.ints(entering["block"]))
@@ -295,8 +303,29 @@ class ReadyQueue:
         """Chooses up to `limit` executions that these handlers can run."""
         self.flush()
         selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))
-        Selector(self, selection, queues, handlers, taker).take(limit)
+        self.selector(self, selection, queues, handlers, taker).take(limit)
         return selection
+
+    @property
+    def newest_tenant(self) -> int:
+        return self._catalog.newest_tenant
+
+    def deselect(self, selection: Selection, records: Records) -> None:
+        """Returns some executions of a selection to their lanes. The caller has refunded them to the allowance."""
+        entries, ids = selection.entries(), arrays.ints(records["execution"])
+        blocks = dict(entries.tolist())
+        for place, part in [*selection.parts.items()]:
+            own = np.frombuffer(part, lanes.ENTRY)
+            selection.parts[place] = own.compress(~arrays.is_among(arrays.ints(own["execution"]), ids)).tobytes()
+            if not selection.parts[place]:
+                del selection.parts[place]
+        self._enter(records, arrays.ints([blocks[one] for one in ids.tolist()]))
+        self.limits_eased(list(selection.allowance.spent))
+
+    def select_also(self, selection: Selection, record: Records) -> None:
+        """Adds one execution from any position of its lane or key queue. The caller has spent the allowance."""
+        for queue, rank, entries in self._leave(record):
+            selection.add(queue, rank, entries)
 
     def unpaused_queues(self) -> list[tuple[int, str]]:
         """Returns (id, name) for the queues that have lanes and are not paused, in order."""

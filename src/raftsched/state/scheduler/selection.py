@@ -1,5 +1,6 @@
 """The executions that a lease has chosen, until `ReadyQueue.take` makes the choice final or `put_back` undoes it."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -8,7 +9,8 @@ import numpy as np
 from raftsched.state.scheduler.cursors import Scope
 from raftsched.state.scheduler.lanes import ENTRY
 from raftsched.state.scheduler.limits import Allowance
-from raftsched.store.arrays import Ints, Records
+from raftsched.store.arrays import Ints, Mask, Records
+from raftsched.store.executions.batch import ExecutionBatch
 
 
 class Taker(NamedTuple):
@@ -16,6 +18,9 @@ class Taker(NamedTuple):
 
     session: int
     prefetch: int = 0
+    # For the probe of an ejected worker (probes.py): a function that says which executions suit it, and its turn.
+    may_probe: Callable[[ExecutionBatch], Mask] | None = None
+    probe_turn: int = 0
 
 
 @dataclass(slots=True)

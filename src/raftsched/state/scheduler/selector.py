@@ -1,18 +1,19 @@
 """Chooses the executions of one lease, and takes them out of their lanes. The package's docstring has the steps."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import numpy as np
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.scheduler import breaker_probes, key_queues
+from raftsched.state.scheduler import key_queues
 from raftsched.state.scheduler.candidates import Candidates, Window
 from raftsched.state.scheduler.contended_keys import KeyedWinners
 from raftsched.state.scheduler.contended_limits import LimitedLanes
 from raftsched.state.scheduler.cursors import SHARED, Scope
 from raftsched.state.scheduler.lanes import ENTRY, Entries
 from raftsched.state.scheduler.limits import tenant_slot
+from raftsched.state.scheduler.probes import Probes
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.shares import ledgers
@@ -35,7 +36,7 @@ class Selector:
     ) -> None:
         self._source, self._accounts = source, source.accounts
         self._selection, self._allowance = selection, selection.allowance
-        self._queues, self._handlers, self._session = queues, handlers, taker.session
+        self._queues, self._handlers, self._taker = queues, handlers, taker
         # How many more executions the lease may take, and how many of those, the last ones, would be prefetched.
         self._left, self._prefetch = 0, taker.prefetch
         self._pool = source.accounts.pools.of_lease(taker.session, handlers)
@@ -63,6 +64,8 @@ class Selector:
             self._left -= selection.size - before
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
+        if selection.parts and (self._allowance.circuits.open or self._taker.may_probe):
+            self._choose_probes()
         if self._readmitted:
             self._source.key_queues.review(self._readmitted)
         if self._reservations and self._reservations.slots:
@@ -71,6 +74,15 @@ class Selector:
             turns = {queue: turn for turn, queue in enumerate(self._queues)}
             order = sorted(selection.parts, key=lambda place: (turns[place[0]], place[1]))
             selection.parts = {place: selection.parts[place] for place in order}
+
+    def _choose_probes(self) -> None:
+        Probes(self._source, self._selection, self._queues, self._handlers, self._taker).choose()
+
+    def _candidates(self, windows: list[Window]) -> Candidates:
+        return Candidates(windows, self._allowance)
+
+    def _popper(self, ready: TenantQueues) -> Callable[[TenantQueue, LaneGroup, int, int], Entries]:
+        return ready.pop
 
     def _windows(self) -> list[Window]:
         """Returns a window with one tenant for each priority that can give an execution."""
@@ -112,9 +124,7 @@ class Selector:
         else:
             granted = np.minimum(supply, wanted)
         cursors = self._extend(windows, granted)
-        found = Candidates(windows, allowance)
-        if allowance.circuits:
-            breaker_probes.rotate_ages(found.lanes, allowance)
+        found = self._candidates(windows)
         limits = LimitedLanes(found.lanes, allowance, self._accounts, self._reservations)
         won = np.minimum(limits.supply, wanted)
         if slots:
@@ -155,7 +165,9 @@ class Selector:
         accounts, ledger = self._accounts, arrays.ints([ledgers.ledger_of_pool(self._pool)])
         accounts.prepare_pool(self._pool)
         (held,), (running,) = accounts.held(ledger).tolist()
-        slots = accounts.pools.slots(self._pool) + (0 if accounts.pools.has_stated_slots(self._session) else limit)
+        slots = accounts.pools.slots(self._pool) + (
+            0 if accounts.pools.has_stated_slots(self._taker.session) else limit
+        )
         return Division(accounts, ledger, min(WHOLE, WHOLE * max(1, slots - running) // (held - running + self._left)))
 
     def _pop(self, found: Candidates, counts: Ints, limits: LimitedLanes) -> tuple[Ints, list[tuple[Division, Ints]]]:
@@ -166,22 +178,12 @@ class Selector:
             lanes = [*map(found.lane_ids.__getitem__, found.id_at[own].tolist())]
             queues = map(found.tenants.__getitem__, found.tenant_at[own].tolist())
             groups = map({group.keyless_lane: group for group in ready.groups.values()}.__getitem__, lanes)
-            pop = partial(self._pop_or_probe, ready) if self._allowance.circuits else ready.pop
-            popped += map(pop, queues, groups, lanes, counts[own].tolist())
+            popped += map(self._popper(ready), queues, groups, lanes, counts[own].tolist())
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:
             return self._fit_keys(found, entries, owners, limits)
         self._keep(found, entries, owners, limits)
         return counts, []
-
-    def _pop_or_probe(
-        self, ready: TenantQueues, queue: TenantQueue, group: LaneGroup, lane: int, count: int
-    ) -> Entries:
-        """Like `ready.pop`, but an open circuit breaker may choose another execution than the oldest."""
-        place = ready.queue, queue.tenant, group.handler_id, group.namespace_id
-        if count == 1 and (probe := breaker_probes.choose(self._allowance, place, queue.lanes[lane])):
-            return ready.remove(queue.tenant, lane, probe)
-        return ready.pop(queue, group, lane, count)
 
     def _keep(self, found: Candidates, entries: Records, owners: Ints, limits: LimitedLanes) -> None:
         """Adds entries to the selection, and subtracts them from their limits. `owners` has the lane of each."""

@@ -1,7 +1,7 @@
 """The ready executions of one priority of a queue, by tenant and lane, with an index of those that a lease may take.
 
 A lease that finds a limit exhausted *throttles* what the limit blocks: a tenant for a tenant's limit, a `LaneGroup`
-for a handler's limit, and a lane for the circuit of one tenant's handler. Later leases then do not visit it.
+for a handler's limit or a circuit, and a lane for a circuit of one tenant. Later leases then do not visit it.
 Invariant: a lease skips only what it could not have taken anyway. So a replica that has just started, and has throttled
 less, grants the same leases.
 """

@@ -1,4 +1,4 @@
-"""The stored forms that only cluster levels 1 to 3 write. Level 4 still reads what they have left in a store.
+"""The stored forms that only earlier cluster levels write. Later levels may still read what they have left.
 
 The rules that write these forms are in state/earlier/.
 """

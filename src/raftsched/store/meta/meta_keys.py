@@ -99,7 +99,11 @@ META_SESSION_NAMESPACE = b"session_namespace"
 META_SESSION_LARGE = b"session_large"
 # Prefix, then an open session's id: its worker's number of slots (u32). From level 6 on.
 META_SESSION_SLOTS = b"session_slots"
-# Prefixes of the rows in queues/outlier_rows.py. From level 6 on.
+# Prefixes of the rows in queues/circuit_rows.py, and the serialized CircuitSettings, if any. From level 7 on.
+META_WORK_CIRCUIT = b"work_circuit"
+META_WORKER_CIRCUIT = b"worker_circuit"
+META_CIRCUIT_SETTINGS = b"circuit_settings"
+# Prefixes of the rows in earlier/outlier_rows.py. Only at level 6.
 META_FAILURE_WINDOWS = b"failure_windows"
 META_EJECTION = b"ejection"
 # Prefix, then an open session's id: its handler_rows.SlotPoolRow. From level 6 on.

@@ -1,115 +1,157 @@
-"""The layouts of circuits and of handlers' baselines, which state/scheduler/circuits.py explains."""
+"""The rows of circuits, in the table `meta`. state/rules/circuits/ has the rules.
 
+    META_WORK_CIRCUIT | slot i160 -> a Circuit
+    META_WORKER_CIRCUIT | session u64 | hash of the pool's names -> those names, each followed by 0xFF; then a Circuit
+
+A Circuit is stored as its numbers, i64 each, and then its `jobs`.
+"""
+
+import hashlib
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass, fields
+from functools import lru_cache
 from operator import attrgetter
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-# meta: META_CIRCUIT | slot i128 -> the fields of Circuit, i64 each; then those of each SetAside, u64 each
-META_CIRCUIT = b"circuit/"
-# meta: META_BASELINE | the handler's slot i128 -> the fields of Baseline, i64 each
-META_BASELINE = b"baseline/"
-_SLOT_BYTES = 16
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.store.id_columns import pack_ids, unpack_ids
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.meta.meta_keys import META_WORK_CIRCUIT, META_WORKER_CIRCUIT
+from raftsched.store.queues.limit_rows import EXECUTION
+from raftsched.store.writer import Writer
 
-
-def key_of(prefix: bytes, slot: int) -> bytes:
-    return prefix + slot.to_bytes(_SLOT_BYTES, signed=True)
-
-
-def slot_of(key: bytes) -> int:
-    return int.from_bytes(key[-_SLOT_BYTES:], signed=True)
+_SLOT_BYTES = 20
+# UTF-8 never uses this byte.
+_END = b"\xff"
 
 
-@dataclass(slots=True)
-class Baseline:
-    """How fast a handler runs while it succeeds."""
+class HandlerPool(NamedTuple):
+    """Names the workers that serve a queue and have a handler."""
 
-    # Recent successes in thousandths, and the time during which any of them was leased. Both decay together.
-    work: int = 0
-    busy_ms: int = 0
-    # The number of successes ever: those that no circuit has slowed, and the others.
-    successes: int = 0
-    slowed_successes: int = 0
-    # How many of them all had failed before, and the sum of those failures.
-    retried: int = 0
-    retries: int = 0
-    # The failures that have passed as usual since the latest slowed or retried success.
-    excused: int = 0
-    # The latest success: its time, its session, its namespace's id, and the time from its lease to its report.
-    at_ms: int = 0
-    session: int = 0
-    namespace: int = 0
-    run_ms: int = 0
-    # A moving average of `run_ms`.
-    mean_run_ms: int = 0
-    # The most executions that were leased at a failure. With a measured rate, only the latest onset of failures counts.
-    most_leased: int = 0
-
-    def pack(self) -> bytes:
-        return BASELINE.pack(*_baseline_values(self))
+    queue: str
+    handler: str
 
 
-class SetAside(NamedTuple):
-    """A failed probe whose backoff was extended, so that others get its concurrency key."""
+class Ejection(Protocol):
+    """What the lease planner reads from a worker's open circuit, at any level."""
 
-    execution: int
-    token: int
-    usual_delay_ms: int
+    @property
+    def earliest_lease_ms(self) -> int:
+        """When the next probe is due beside a backlog."""
+
+    @property
+    def spaced_probe_ms(self) -> int | None:
+        """When it is due without a backlog; None while it waits for successes of the other workers."""
 
 
 @dataclass(slots=True)
 class Circuit:
-    """The recent failures under one slot, and the token bucket that they may have imposed on it."""
+    """A streak of failures, and its consequences. The rules change it in place, and then store it.
 
-    # Rises with each failure and falls with each success. The circuit is removed at 0.
-    score: int = 0
-    # The failures since the last success, and the time of the first of them.
+    Invariant: `rate` and `opened_ms` are both 0 while the circuit is closed, and both positive while it is open.
+    """
+
+    # The attempts that have failed in a row, and when the first of them started.
     streak: int = 0
-    streak_ms: int = 0
-    # The time of the latest failure.
-    failed_ms: int = 0
-    # All counted failures, and two majority votes among them (Boyer and Moore): each has a candidate and its lead.
-    failures: int = 0
-    session: int = 0
-    session_lead: int = 0
-    tenant: int = 0
-    tenant_lead: int = 0
-    # The token bucket, in the units of LimitRow. The rate is 0 until the circuit trips.
+    began_ms: int = 0
+    # The execution that has failed last, and how long the slower of the recent failures took.
+    execution: int = 0
+    failing_ms: int = 0
+    # The most executions of the handler that were leased at a failure. Autoscalers keep that many slots.
+    most_leased: int = 0
+    # When the row is removed, unless a further attempt fails.
+    expires_ms: int = 0
+
+    opened_ms: int = 0
+    # The token bucket of the probes, in the units of LimitRow.
     rate: int = 0
     content: int = 0
     at_ms: int = 0
-    # The fencing token at which the circuit last tripped or opened. Earlier leases prove no recovery.
-    token: int = 0
-    # When the breaker opened; 0 while it is closed.
-    opened_ms: int = 0
-    # The probes that have failed since the breaker opened. It decides which execution is the next probe.
-    probe_turn: int = 0
-    # The new executions that have failed as probes, since the breaker opened or a probe succeeded.
-    probes: int = 0
-    # 1 if the breaker has stayed open after a success, because its probes had confirmed an outage.
-    is_confirmed: int = 0
-    # How often in a row the breaker has closed without that.
-    false_alarms: int = 0
-    # How long the slower of the recent failures took.
-    failing_ms: int = 0
-    # The probes that were set aside since the last success, oldest first.
-    set_aside: tuple[SetAside, ...] = ()
+    # The number of probes so far, which decides where the next one comes from (state/scheduler/probes.py).
+    turn: int = 0
+    # 1 if the circuit is open as a circuit breaker, or if its worker is known to be broken.
+    is_proven: int = 0
 
-    @classmethod
-    def unpack(cls, value: bytes) -> "Circuit":
-        circuit = cls(*_CIRCUIT.unpack_from(value))
-        circuit.set_aside = tuple(map(SetAside._make, _SET_ASIDE.iter_unpack(value[_CIRCUIT.size :])))
-        return circuit
+    # Only for a worker: how many more successes in a row the other workers must have, and the probes that have failed
+    # after such a series.
+    awaited_successes: int = 0
+    proofs: int = 0
+
+    # How often in a row the circuit has closed without having been proven right. That counts until `wary_until_ms`.
+    false_alarms: int = 0
+    wary_until_ms: int = 0
+    # How many more successes would prove the latest opening right. They must have started before `trial_end_ms`, when
+    # the first attempt that failed after the closing started; 0 until then.
+    trial_successes: int = 0
+    trial_end_ms: int = 0
+
+    # The latest different jobs of the streak, oldest first.
+    jobs: tuple[int, ...] = ()
 
     @property
     def burst(self) -> int:
-        return max(1, self.rate // 1000)
+        """Time alone saves up one probe. Further ones have been granted, and stay."""
+        return max(1, self.content // EXECUTION)
+
+    @property
+    def earliest_lease_ms(self) -> int:
+        return self.at_ms - (self.content - EXECUTION) // self.rate
+
+    @property
+    def spaced_probe_ms(self) -> int | None:
+        return None if self.awaited_successes else self.earliest_lease_ms
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "Circuit":
+        circuit = cls(*_NUMBERS.unpack_from(value))
+        circuit.jobs = tuple(unpack_ids(value[_NUMBERS.size :]))
+        return circuit
 
     def pack(self) -> bytes:
-        return _CIRCUIT.pack(*_circuit_values(self)) + b"".join([_SET_ASIDE.pack(*one) for one in self.set_aside])
+        return _NUMBERS.pack(*_numbers_of(self)) + pack_ids(self.jobs)
 
 
-_SET_ASIDE = struct.Struct(">3Q")
-_NUMBERS = [[one.name for one in fields(row) if one.type is int] for row in (Baseline, Circuit)]
-BASELINE, _CIRCUIT = (struct.Struct(f">{len(names)}q") for names in _NUMBERS)
-_baseline_values, _circuit_values = (attrgetter(*names) for names in _NUMBERS)
+_NAMES = [one.name for one in fields(Circuit) if one.type is int]
+_NUMBERS, _numbers_of = struct.Struct(f">{len(_NAMES)}q"), attrgetter(*_NAMES)
+
+
+def work_key(slot: int) -> bytes:
+    return META_WORK_CIRCUIT + slot.to_bytes(_SLOT_BYTES, signed=True)
+
+
+def read_of_work(writer: Writer) -> Iterator[tuple[int, Circuit]]:
+    """Yields (slot, circuit)."""
+    for key, value in with_prefix(writer, writer.tables.meta, META_WORK_CIRCUIT):
+        yield int.from_bytes(key[-_SLOT_BYTES:], signed=True), Circuit.unpack(value)
+
+
+def read_of_workers(reader: View | Writer, only_session: int = 0) -> Iterator[tuple[int, HandlerPool, Circuit]]:
+    """Yields (session, pool, circuit) in order of session."""
+    for session, pool, body in read_by_pool(reader, META_WORKER_CIRCUIT, only_session):
+        yield session, pool, Circuit.unpack(body)
+
+
+def write_by_pool(writer: Writer, prefix: bytes, session: int, pool: HandlerPool, body: bytes) -> None:
+    """Stores a row about one session in one pool, or deletes it if `body` is empty."""
+    names, digest = _encoded(pool)
+    key = prefix + keys.pack_id(session) + digest
+    if body:
+        writer.put(writer.tables.meta, key, names + body)
+    else:
+        writer.delete(writer.tables.meta, key)
+
+
+def read_by_pool(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, HandlerPool, bytes]]:
+    """Yields what `write_by_pool` has stored for a session, or with 0 for all."""
+    for key, value in with_prefix(reader, reader.tables.meta, prefix + (keys.pack_id(session) if session else b"")):
+        queue, handler, body = value.split(_END, 2)
+        pool = HandlerPool(queue.decode(), handler.decode())
+        yield keys.unpack_id(key.removeprefix(prefix)[: keys.ID_BYTES]), pool, body
+
+
+@lru_cache(maxsize=1_024)
+def _encoded(pool: HandlerPool) -> tuple[bytes, bytes]:
+    names = pool.queue.encode() + _END + pool.handler.encode() + _END
+    return names, hashlib.blake2b(names, digest_size=16).digest()

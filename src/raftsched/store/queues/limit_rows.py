@@ -2,8 +2,7 @@
 
 import struct
 from dataclasses import dataclass
-
-from raftsched.store.queues.circuit_rows import Circuit
+from typing import Protocol
 
 # A token bucket's content is measured in millionths of an execution, so one execution takes this many units. A rate,
 # which is stored in executions per 1,000 s, is thus also the number of units added per millisecond.
@@ -12,7 +11,7 @@ EXECUTION = 1_000_000
 # limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | flags u16 | weight u16
 #   | content u64 (of the token bucket at at_ms, in millionths of an execution) | at_ms u64 | interned id u32
 LIMIT = struct.Struct(">IQIHHQQI")
-_IS_DEFAULT, _CIRCUIT_BREAKER = 1, 2
+_IS_DEFAULT, _CIRCUIT_BREAKER, _IGNORE_STREAKS = 1, 2, 4
 
 # buckets: slot u64 -> time at which it is full u144 | time of the next token if it is empty, or 0, u80
 #   slot with id 0 -> how far the clock of that scope's buckets is ahead u224. See state/scheduler/buckets.py.
@@ -50,6 +49,7 @@ class LimitRow:
     # Whether this is the tenants' default limit (level 4). Its `id` is that of the empty tenant, which is exempt.
     is_default: bool = False
     circuit_breaker: bool = False
+    ignore_streaks: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "LimitRow":
@@ -64,15 +64,28 @@ class LimitRow:
             number,
             bool(flags & _IS_DEFAULT),
             bool(flags & _CIRCUIT_BREAKER),
+            bool(flags & _IGNORE_STREAKS),
         )
 
     def pack(self) -> bytes:
         flags = _IS_DEFAULT * self.is_default | _CIRCUIT_BREAKER * self.circuit_breaker
+        flags |= _IGNORE_STREAKS * self.ignore_streaks
         return LIMIT.pack(
             self.concurrency, self.rate, self.burst, flags, self.weight, self.content, self.at_ms, self.id
         )
 
 
-def content_at(row: LimitRow | Circuit, now_ms: int) -> int:
+class TokenBucket(Protocol):
+    @property
+    def rate(self) -> int: ...
+    @property
+    def burst(self) -> int: ...
+    @property
+    def content(self) -> int: ...
+    @property
+    def at_ms(self) -> int: ...
+
+
+def content_at(row: TokenBucket, now_ms: int) -> int:
     """Returns the content of a token bucket at `now_ms`. After a clock rewind, `row.at_ms` may be in the future."""
     return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))

@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.internal.v1.command_pb2 import LeaseMany, SetSlots
 from raftsched.state.results import Leased, LeasedMany
-from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_TENANT
 from tests.unit.state.support.limits import put
 from tests.unit.state.support.machines import QUEUE, Node
@@ -28,9 +28,8 @@ def open_sessions(node: Node, features: list[str]) -> list[list[int]]:
     sessions = [[node.open_session(*queues) for _ in range(2)] for queues in SERVICES]
     node.do(SetSlots(sessions=[{"session": one, "slots": 8} for own in sessions[1:] for one in own]))
     if "ejections" in features:
-        outliers, pool = node.machine._context.outliers, HandlerPool(QUEUE, "h")
-        outliers.set_windows(sessions[0][0], pool, {0: Window(9_000, 0, node.now_ms)})
-        outliers.set_ejection(sessions[0][0], pool, Ejection(0, node.now_ms, 1 << 60, 0, 60_000, 0, 0, 0))
+        ejection = Circuit(9, opened_ms=node.now_ms, rate=500, expires_ms=node.now_ms + 60_000)
+        node.machine._context.worker_circuits.put(sessions[0][0], HandlerPool(QUEUE, "h"), ejection)
     return sessions
 
 

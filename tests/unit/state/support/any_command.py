@@ -316,7 +316,12 @@ class AnyCommand(AnyOrder):
             weight = 2 if scope == limit_pb2.LIMIT_SCOPE_TENANT else 1
             put = command_pb2.PutLimit(scope=scope, name=name, concurrency=concurrency, rate=rate, weight=weight)
             put.circuit_breaker = concurrency == 3
+            put.ignore_streaks = concurrency == 1 and scope == limit_pb2.LIMIT_SCOPE_HANDLER
             self.node.do(put)
+
+    @rule(field=st.sampled_from(["handler", "queue", "tenant", "worker"]), name=st.sampled_from(["a", "t", "h", "w"]))
+    def close_circuits(self, field: str, name: str) -> None:
+        self.node.do(command_pb2.CloseCircuits(**{field: name}))
 
     @rule(queue=st.sampled_from(QUEUES), pauses=st.booleans())
     def pause_queue(self, queue: str, pauses: bool) -> None:

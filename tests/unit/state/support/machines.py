@@ -34,7 +34,7 @@ from raftsched.store.executions.families import NEVER_MS
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, key_holders, key_rows
 from raftsched.store.meta import meta_keys
-from raftsched.store.queues import limit_rows, outlier_rows
+from raftsched.store.queues import circuit_rows, limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import EXECUTION_CAUSE_REPLAY
@@ -567,10 +567,7 @@ class Node:
         rows_by_session = {keys.unpack_id(key): rows.SessionRow.unpack(value) for key, value in self.table("sessions")}
         opened = {number: row for number, row in rows_by_session.items() if row.open}
         assert opened == dict(self.machine.sessions)
-        windows = {(session, pool): found for session, pool, found in outlier_rows.read_windows(self.machine.view())}
-        assert {session for session, _ in windows} <= opened.keys()
-        for session, pool, ejection in outlier_rows.read_ejections(self.machine.view()):
-            assert ejection.tenant in windows[session, pool]
+        assert {session for session, _, _ in circuit_rows.read_of_workers(self.machine.view())} <= opened.keys()
         assert expiries == {number: row.deadline_ms for number, row in opened.items()}
 
 

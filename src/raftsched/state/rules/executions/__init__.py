@@ -2,8 +2,6 @@
 
 * `lease_blocks` stores which session has leased which executions. `own_leases` checks a worker's reports against that.
 * `failures` chooses between a retry and a dead letter; `batch_failures` is its fast path. `retries` ends a backoff.
-* `failing_handlers` paces handlers and opens circuit breakers, with `usual_failures` and `keyed_probes`.
-* `outlier_detection` ejects a worker that fails what the others succeed at.
 * `revoke` cancels an execution in any state. Every terminal transition is reported through `completions`.
 * `unfinished` finds a job's executions that are in flight. `gaps` keeps a job's history linked across deletions.
 """

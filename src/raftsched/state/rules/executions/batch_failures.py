@@ -9,23 +9,13 @@ from raftsched.model import suspicion
 from raftsched.model.retry import CIRCUIT_OPEN_CLASS, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.rules.executions import (
-    attempts,
-    completions,
-    failing_handlers,
-    failures,
-    keyed_probes,
-    outlier_detection,
-    run_times,
-    stray_failures,
-)
+from raftsched.state.rules.executions import attempts, completions, failures, run_times
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_columns import picked
-from raftsched.store.queues.circuit_rows import SetAside
 
 # Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`.
 _NEVER, _TOO_LATE = -1, -2
@@ -46,28 +36,14 @@ def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], 
         _fail_or_spare(context, ended.where(~is_cancelled), picked(errors, others), picked(details, others))
 
 
-def _count(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> list[int]:
-    """Counts failures against their workers and in their circuits. Returns the positions of the spared ones."""
-    if not (counted := stray_failures.counted(context, ended)):
-        return []
-    ended, details = ended.take(arrays.ints(counted)), picked(details, counted)
-    outlier_detection.note_failures(context, ended, details)
-    return [counted[at] for at in failing_handlers.count_failures(context, ended, details)]
-
-
 def _fail_or_spare(
     context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]
 ) -> None:
     """Records a failure under an open circuit breaker as a snooze for the job's backoff, which costs no attempt."""
     is_charged = np.ones(len(ended), np.bool_)
-    for at in _count(context, ended, details):
+    for at, delay_ms in context.circuit_rules.on_failures(context, ended, details):
         is_charged[at] = False
         execution, one = ended.ids.item(at), rows.ExecutionRow.unpack(execution_row := ended.row(at))
-        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
-        delay_ms = max(1, failures.delay_ms(profile, execution, one.failures + 1, details[at]))
-        delay_ms = keyed_probes.set_aside(
-            context, profile, SetAside(execution, one.token, delay_ms), one.first_began_ms
-        )
         snooze = Failure(
             one.started_ms, one.ended_ms, errors[at].decode(), classes=(CIRCUIT_OPEN_CLASS,), retry_after_ms=delay_ms
         )

@@ -19,6 +19,7 @@ from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import execution_pb2
 
 _STATUS = rows.EXECUTION_STATUS
@@ -100,6 +101,12 @@ def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
 def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) -> int:
     """Returns the delay between this failure and the next attempt."""
     return jittered_ms(delays_ms(profile, failures, failure), execution, failures)
+
+
+def spared_delay_ms(context: ApplyContext, ended: ExecutionBatch, at: int, failure: Failure) -> int:
+    """Returns the backoff that an execution would have had, if an open circuit breaker had not spared its failure."""
+    (profile,) = context.catalog.by_id([ended.records["profile"].item(at)])
+    return max(1, delay_ms(profile, ended.ids.item(at), ended.records["failures"].item(at) + 1, failure))
 
 
 def delays_ms(profile: Profile, failures: int, failure: Failure) -> range:

@@ -7,13 +7,13 @@ batch occupies many more slots when the failures begin.
 
 import numpy as np
 
+from raftsched.state.earlier.paces.circuits import Circuits
 from raftsched.state.memory.profile_columns import ProfileColumns
-from raftsched.state.scheduler.circuits import Circuits
 from raftsched.state.scheduler.limits import handler_slot
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
+from raftsched.store.earlier.circuit_rows import Baseline
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.circuit_rows import Baseline
 
 # A baseline covers this much busy time, or this many run times if that is longer.
 _WINDOW_MS, _WINDOW_RUNS = 10_000, 4
@@ -46,7 +46,7 @@ def at_failure(circuits: Circuits, handler: int, leased: int) -> Baseline:
     """Returns the baseline of a handler that has failed while `leased` of its executions were leased."""
     baseline = circuits.baselines.get(slot := handler_slot(handler)) or Baseline()
     is_measured = baseline.successes >= _MEASURED_SUCCESSES
-    if is_measured and (slot in circuits.tripped or handler in circuits.tripped_pairs):
+    if is_measured and (slot in circuits.open or handler in circuits.tripped_pairs):
         # Slow failures would otherwise raise their own pace.
         return baseline
     is_onset = is_measured and slot not in circuits.by_slot

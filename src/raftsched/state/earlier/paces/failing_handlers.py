@@ -1,6 +1,6 @@
 """Decides from the outcomes of attempts when work is paced, and when a circuit breaker opens and closes.
 
-scheduler/circuits.py explains the terms. A failure counts in these circuits:
+circuits.py explains the terms. A failure counts in these circuits:
 
 * that of its *pair*, the executions of one tenant and handler. Each namespace has tenants of its own here;
 * that of its handler, unless the pair has tripped. It trips only on the failures of several tenants, so it catches an
@@ -23,21 +23,22 @@ import numpy as np
 from raftsched.model import levels
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.limits import DAY_MS
-from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS, is_retryable
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.paces import baselines, keyed_probes, usual_failures
+from raftsched.state.earlier.paces.circuits import pair_parts, pair_slot
+from raftsched.state.earlier.paces.parts import circuits_of, outliers_of
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
-from raftsched.state.rules.executions import keyed_probes, lease_blocks, usual_failures
+from raftsched.state.rules.circuits.of_work import may_be_outage
+from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.failures import Failure
-from raftsched.state.scheduler import baselines
-from raftsched.state.scheduler.circuits import pair_parts
-from raftsched.state.scheduler.limits import handler_slot, owner_of, pair_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import handler_slot, owner_of, queue_slot, tenant_slot
 from raftsched.store import arrays
 from raftsched.store.arrays import Mask, Records
+from raftsched.store.earlier.circuit_rows import Baseline, Circuit
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.circuit_rows import Baseline, Circuit
+from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
-from raftsched.store.queues.outlier_rows import HandlerPool
 
 # The fewest failures that trip a circuit, and the fewest that pace a handler which has never succeeded.
 MIN_FAILURES, MIN_FAILURES_WITHOUT_SUCCESS = 10, 100
@@ -70,8 +71,8 @@ def survival_ms(failing_ms: int) -> int:
 def remove_circuits(context: ApplyContext, slots: list[int]) -> list[int]:
     """Removes circuits, and recalls the probes that they have set aside. Returns the slots, for `limits_eased`."""
     for slot in slots:
-        keyed_probes.recall(context, context.limits.circuits.by_slot[slot])
-    return context.limits.circuits.remove(slots)
+        keyed_probes.recall(context, circuits_of(context).by_slot[slot])
+    return circuits_of(context).remove(slots)
 
 
 def on_heartbeat(context: ApplyContext, session: int) -> None:
@@ -79,14 +80,14 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
 
     They stay open, because the service may only have begun to hang. If these probes fail, they still cost no attempts.
     """
-    limits, circuits, now_ms = context.limits, context.limits.circuits, context.now_ms
-    if not (limits.breakers and circuits.tripped and (blocks := lease_blocks.newest(context, session))):
+    limits, circuits, now_ms = context.limits, circuits_of(context), context.now_ms
+    if not (limits.breakers and circuits.open and (blocks := lease_blocks.newest(context, session))):
         return
     columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
     counts = arrays.ints([count for block in blocks for count in block.profiles.values()])
     leased_ms = arrays.ints([block.leased_ms for block in blocks for _ in block.profiles])
-    for slot, own in limits.positions_by_slot(columns, circuits.tripped):
-        circuit = circuits.tripped[slot]
+    for slot, own in circuits.positions_by_slot(columns, circuits.open):
+        circuit = circuits.open[slot]
         survives = (circuit.failed_ms < leased_ms[own]) & (leased_ms[own] <= now_ms - survival_ms(circuit.failing_ms))
         if circuit.opened_ms and (rate := 1000 * int(counts[own][survives].sum())) > circuit.rate:
             circuit.content, circuit.at_ms, circuit.rate = content_at(circuit, now_ms), now_ms, rate
@@ -98,7 +99,7 @@ def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
     """Updates the handlers' baselines, and lets circuits recover. `ended` has the records of the leases."""
     if context.level < levels.CIRCUITS:
         return
-    circuits, columns = context.limits.circuits, context.catalog.columns(ended["profile"])
+    circuits, columns = circuits_of(context), context.catalog.columns(ended["profile"])
     if circuits.by_slot or True in (ended.records["failures"] != 0).tobytes():
         is_slowed = _recover(context, ended, columns)
         usual_failures.learn(circuits, columns["handler"], ended["failures"], is_slowed)
@@ -110,10 +111,10 @@ def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
 
 def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColumns) -> Mask:
     """Counts successes in their circuits. Returns which of them are under a tripped circuit."""
-    circuits, tokens, sessions = context.limits.circuits, ended["token"], ended["session"]
+    circuits, tokens, sessions = circuits_of(context), ended["token"], ended["session"]
     is_slowed, is_paced = np.zeros(len(ended), np.bool_), np.zeros(len(ended), np.bool_)
-    found = context.limits.positions_by_slot(columns, circuits.by_slot)
-    eased = [slot for slot, _ in found if slot in circuits.tripped]
+    found = circuits.positions_by_slot(columns, circuits.by_slot)
+    eased = [slot for slot, _ in found if slot in circuits.open]
     for slot, own in found:
         circuit = circuits.by_slot[slot]
         if _is_clear(circuit, circuit.session_lead) and sessions[own].tolist().count(circuit.session) < len(own):
@@ -132,7 +133,7 @@ def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColum
 
 
 def _add_successes(context: ApplyContext, slot: int, records: Records) -> None:
-    circuits, count = context.limits.circuits, len(records)
+    circuits, count = circuits_of(context), len(records)
     circuit = circuits.by_slot[slot]
     keyed_probes.recall(context, circuit)
     circuit.score -= _SUCCESS_WEIGHT * count + int(np.minimum(arrays.ints(records["failures"]), _OWN_FAILURES).sum())
@@ -177,13 +178,13 @@ def _vote(candidate: int, lead: int, voted: int) -> tuple[int, int]:
 
 def _set_rate(context: ApplyContext, slot: int, circuit: Circuit) -> None:
     """Gives a circuit that has tripped the rate for its state. A handler's paced pairs share its baseline."""
-    circuits, now_ms = context.limits.circuits, context.now_ms
+    circuits, now_ms = circuits_of(context), context.now_ms
     circuit.content, circuit.at_ms = content_at(circuit, now_ms), now_ms
     if circuit.opened_ms:
         circuit.rate = -(-EXECUTION // min(max((now_ms - circuit.opened_ms) // 4, MIN_PROBE_MS), MAX_PROBE_MS))
     elif slot < 0:
         _, handler = pair_parts(slot)
-        pairs = circuits.tripped_pairs.get(handler, 0) + (slot not in circuits.tripped)
+        pairs = circuits.tripped_pairs.get(handler, 0) + (slot not in circuits.open)
         circuit.rate = max(_MIN_RATE, baselines.rate_of(circuits.baselines[handler_slot(handler)]) // pairs)
     elif baseline := circuits.baselines.get(slot):
         circuit.rate = max(_MIN_RATE, baselines.rate_of(baseline))
@@ -212,14 +213,6 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
     return spared
 
 
-def may_be_outage(settings: Profile, failure: Failure) -> bool:
-    """Whether an error is neither permanent nor caused by a child job, whether or not attempts are left."""
-    if (failure.permanent and LAST_ATTEMPT_CLASS not in failure.classes) or CHILD_FAILED_CLASS in failure.classes:
-        return False
-    permanent = settings.message.non_retryable_errors
-    return not permanent or is_retryable(failure.classes, permanent)
-
-
 class _Lease(NamedTuple):
     session: int
     token: int
@@ -234,7 +227,7 @@ class _FailureCounter:
 
     def __init__(self, context: ApplyContext, ended_by_handler: dict[int, int]) -> None:
         self._context = context
-        self._limits, self._circuits = context.limits, context.limits.circuits
+        self._limits, self._circuits = context.limits, circuits_of(context)
         self._ended_by_handler = ended_by_handler
         self._changed: dict[int, Circuit] = {}
         # By handler id: the result of `_handler`.
@@ -256,12 +249,12 @@ class _FailureCounter:
     def add(self, settings: Profile, tenant: int, lease: _Lease) -> bool:
         """Counts one failure, and returns whether it is spared."""
         session, token, leased_ms, attempt, is_first = lease
-        now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
+        now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.open
         slots = [of_handler := handler_slot(handler), of_pair := pair_slot(tenant, handler, settings.namespace)]
         if self._limits.breakers:
             slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
         pool = HandlerPool(settings.source.queue, settings.source.handler)
-        ejection = self._context.outliers.ejections.get(session, pool)
+        ejection = outliers_of(self._context).ejections.get(session, pool)
         # If most of a pool fails, that is an outage until another worker succeeds.
         is_ejected = ejection is not None and (ejection.others_succeed or not ejection.is_partial)
         is_usual = attempt < settings.message.max_attempts and usual_failures.excuse(self._circuits, handler, attempt)

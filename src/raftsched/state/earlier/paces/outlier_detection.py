@@ -1,6 +1,6 @@
 """Ejects a worker that fails what the others of its pool do not fail, and ends the ejection when it recovers.
 
-The terms are those of Envoy's outlier detection; scheduler/outliers.py defines them. Unlike a proxy, the cluster cannot
+The terms are those of Envoy's outlier detection; outliers.py defines them. Unlike a proxy, the cluster cannot
 wait for the others' successes, which may take minutes while a broken worker fails a whole backlog. So it ejects at
 once, and takes that back if the others turn out to fail too. It blames the worker only later, once the ejection is
 confirmed (`Ejection.is_confirmed`).
@@ -26,15 +26,18 @@ import numpy as np
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.paces.failing_handlers import survival_ms
+from raftsched.state.earlier.paces.outliers import FILL_MS, FIRST_PROBE_MS, LONGEST_PROBE_MS
+from raftsched.state.earlier.paces.parts import outliers_of
 from raftsched.state.memory.profile_columns import ProfileColumns, Traits
+from raftsched.state.rules.circuits.of_work import may_be_outage
 from raftsched.state.rules.executions import lease_blocks
-from raftsched.state.rules.executions.failing_handlers import may_be_outage, survival_ms
 from raftsched.state.rules.executions.failures import Failure
-from raftsched.state.scheduler.outliers import FILL_MS, FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints
+from raftsched.store.earlier.outlier_rows import PROBE_SPACING, Ejection, Window
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.outlier_rows import Ejection, HandlerPool, Window
+from raftsched.store.queues.circuit_rows import HandlerPool
 
 # One attempt, in the unit of a window. After each failure, a window is scaled down to at most _WINDOW_SIZE.
 _ONE = 1_000
@@ -62,7 +65,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequenc
     counted = np.flatnonzero([*map(may_be_outage, context.catalog.columns(ended["profile"]).settings(), details)])
     if not (failed := ended.take(counted)):
         return
-    columns, outliers = context.catalog.columns(failed["profile"]), context.outliers
+    columns, outliers = context.catalog.columns(failed["profile"]), outliers_of(context)
     tenants, sessions, running = _tenants(columns), failed["session"], _Running(context)
     for pool, in_pool in _by_pool(columns, sorted({*map(_pool_of, columns.counts)})):
         failing = []
@@ -84,7 +87,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequenc
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     """Counts successes for the workers that have failed lately, and as evidence against the ejected ones."""
-    outliers = context.outliers
+    outliers = outliers_of(context)
     if not (watched := outliers.windows.by_pool):
         return
     columns, sessions = context.catalog.columns(succeeded["profile"]), succeeded["session"]
@@ -108,7 +111,7 @@ def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
 
 def on_heartbeat(context: ApplyContext, session: int) -> None:
     """Applies the rules that depend on time or on the pool's members. Also repairs times after a clock rewind."""
-    outliers, now_ms = context.outliers, context.now_ms
+    outliers, now_ms = outliers_of(context), context.now_ms
     if session not in outliers.windows.by_session:
         return
     for pool, windows in sorted(outliers.windows.by_session[session].items()):
@@ -131,8 +134,8 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
 
 
 def on_session_end(context: ApplyContext, session: int) -> None:
-    for pool in sorted(context.outliers.windows.by_session.get(session, ())):
-        context.outliers.forget(session, pool)
+    for pool in sorted(outliers_of(context).windows.by_session.get(session, ())):
+        outliers_of(context).forget(session, pool)
 
 
 class _Running:
@@ -205,8 +208,8 @@ class _Comparison:
             for session in context.worker_groups.members(pool.queue, handlers)
             if not context.sessions[session].draining
         }
-        healthy = members.difference(context.outliers.ejections.by_pool.get(pool, ()))
-        for session, windows in context.outliers.windows.by_pool.get(pool, {}).items():
+        healthy = members.difference(outliers_of(context).ejections.by_pool.get(pool, ()))
+        for session, windows in outliers_of(context).windows.by_pool.get(pool, {}).items():
             if _fails_too(windows, tenant, threshold, is_idle=session not in context.occupancy.leased):
                 healthy.discard(session)
         if not healthy:
@@ -223,7 +226,7 @@ class _Comparison:
 
 def _count_failures(context: ApplyContext, session: int, pool: HandlerPool, tenants: Ints) -> list[int]:
     """Adds a failure for each item of `tenants`, and returns the keys of the changed windows that are now failing."""
-    windows, added = dict(context.outliers.windows.get(session, pool) or {}), dict[int, int]()
+    windows, added = dict(outliers_of(context).windows.get(session, pool) or {}), dict[int, int]()
     for tenant, count in arrays.counts_by_value(tenants).items():
         key = tenant if tenant in windows or len(windows) < _MAX_TENANTS else _OTHER_TENANTS
         windows.setdefault(key, Window())
@@ -233,7 +236,7 @@ def _count_failures(context: ApplyContext, session: int, pool: HandlerPool, tena
         total = max(_WINDOW_SIZE, failures + successes)
         scaled = failures * _WINDOW_SIZE // total
         windows[key] = Window(scaled, min(successes, _WINDOW_SIZE - scaled), context.now_ms)
-    context.outliers.set_windows(session, pool, windows)
+    outliers_of(context).set_windows(session, pool, windows)
     return [key for key in added if _exceeds(windows[key], _FAILING)]
 
 
@@ -266,12 +269,12 @@ def _note_failed_probes(
 ) -> None:
     if count := int(np.count_nonzero(failed["token"] > ejection.token)):
         changed = ejection._replace(failed_probes=ejection.failed_probes + count, execution=failed.ids.item(-1))
-        context.outliers.set_ejection(session, pool, changed)
+        outliers_of(context).set_ejection(session, pool, changed)
 
 
 def _note_own_success(context: ApplyContext, session: int, pool: HandlerPool, ejection: Ejection, token: int) -> None:
     """A probe's success ends the ejection. An older attempt may have begun before the fault, so it proves less."""
-    outliers = context.outliers
+    outliers = outliers_of(context)
     if token > ejection.token:
         _recover(context, session, pool, ejection)
     elif not (ejection.failed_probes or _exceeds(outliers.windows.by_pool[pool][session][ejection.tenant], _FAILING)):
@@ -284,19 +287,19 @@ def _recover(context: ApplyContext, session: int, pool: HandlerPool, ejection: E
     The cause was then probably one large report, whose successes came before any window could count them. Without a
     window, the next such report would eject the worker again.
     """
-    tenants = () if ejection.is_lasting else context.outliers.windows.by_pool[pool][session]
-    context.outliers.set_ejection(session, pool, None)
-    context.outliers.set_windows(session, pool, dict.fromkeys(tenants, Window(0, _WINDOW_SIZE, context.now_ms)))
+    tenants = () if ejection.is_lasting else outliers_of(context).windows.by_pool[pool][session]
+    outliers_of(context).set_ejection(session, pool, None)
+    outliers_of(context).set_windows(session, pool, dict.fromkeys(tenants, Window(0, _WINDOW_SIZE, context.now_ms)))
 
 
 def _revise_all(context: ApplyContext, pool: HandlerPool, comparison: _Comparison) -> None:
-    for session, ejection in sorted(context.outliers.ejections.by_pool.get(pool, {}).items()):
-        context.outliers.set_ejection(session, pool, comparison.revised(session, ejection))
+    for session, ejection in sorted(outliers_of(context).ejections.by_pool.get(pool, {}).items()):
+        outliers_of(context).set_ejection(session, pool, comparison.revised(session, ejection))
 
 
 def _review(context: ApplyContext, pool: HandlerPool, running: _Running) -> None:
     """Checks a pool's ejections against its current members, and against the attempts that those have run for long."""
-    outliers, comparison = context.outliers, _Comparison(context, pool, running)
+    outliers, comparison = outliers_of(context), _Comparison(context, pool, running)
     _revise_all(context, pool, comparison)
     unproven = sorted(item for item in outliers.ejections.by_pool.get(pool, {}).items() if not item[1].others_succeed)
     first = context.index % max(1, len(unproven))

@@ -7,11 +7,12 @@ or the circuit is removed.
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.paces.circuits import circuit_slots
+from raftsched.state.earlier.paces.parts import circuits_of
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import failures, retries
-from raftsched.state.scheduler.limits import lane_slots
 from raftsched.store import keys, rows
-from raftsched.store.queues.circuit_rows import Circuit, SetAside
+from raftsched.store.earlier.circuit_rows import Circuit, SetAside
 
 # The backoff grows by two probe intervals for each execution that is set aside, so half of the probes are new ones.
 _STEP_MS, _LONGEST_MS = 30_000, 900_000
@@ -23,11 +24,11 @@ _RECALL_MS = 1_000
 
 def set_aside(context: ApplyContext, profile: Profile, probe: SetAside, first_began_ms: int) -> int:
     """Sets a spared execution aside if that helps others, and returns its backoff."""
-    circuits = context.limits.circuits
+    circuits = circuits_of(context)
     if not context.ready.key_queues.has_waiters(profile.concurrency_key):
         return probe.usual_delay_ms
-    for slot in lane_slots(profile.queue, profile.tenant, profile.handler, profile.namespace):
-        if (circuit := circuits.tripped.get(slot)) and circuit.opened_ms and probe.token > circuit.token:
+    for slot in circuit_slots(profile.queue, profile.tenant, profile.handler, profile.namespace):
+        if (circuit := circuits.open.get(slot)) and circuit.opened_ms and probe.token > circuit.token:
             others = [one for one in circuit.set_aside if one.execution != probe.execution]
             delay_ms = max(probe.usual_delay_ms, min(_STEP_MS * (len(others) + 1), _LONGEST_MS))
             if not failures.is_too_late(profile, first_began_ms, context.now_ms + delay_ms):

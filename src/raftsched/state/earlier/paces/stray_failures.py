@@ -10,12 +10,14 @@ retry always counts.
 from collections import Counter
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions.failing_handlers import MIN_FAILURES
-from raftsched.state.scheduler import baselines
-from raftsched.state.scheduler.limits import handler_slot, lane_slots, pair_slot
+from raftsched.state.earlier.paces import baselines
+from raftsched.state.earlier.paces.circuits import circuit_slots, pair_slot
+from raftsched.state.earlier.paces.failing_handlers import MIN_FAILURES
+from raftsched.state.earlier.paces.parts import circuits_of, outliers_of
+from raftsched.state.scheduler.limits import handler_slot
 from raftsched.state.scheduler.shares.ledgers import hashed
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.outlier_rows import HandlerPool
+from raftsched.store.queues.circuit_rows import HandlerPool
 
 _ONE_IN = 8
 # Within this time, a *healthy* handler has this many successes, and this many for each of its failures in a command.
@@ -24,7 +26,7 @@ _RECENT_MS, _LEAST_SUCCESSES, _SUCCESSES_PER_FAILURE = 1_000, 100, 10
 
 def counted(context: ApplyContext, ended: ExecutionBatch) -> list[int]:
     """Returns the positions of the failures that count."""
-    columns, circuits = context.catalog.columns(ended["profile"]), context.limits.circuits
+    columns, circuits = context.catalog.columns(ended["profile"]), circuits_of(context)
     handlers, tenants, sessions = columns["handler"].tolist(), columns["tenant"].tolist(), ended["session"].tolist()
     healthy = {handler for handler, count in Counter(handlers).items() if _is_healthy(context, handler, count)}
     if not healthy:
@@ -40,13 +42,13 @@ def counted(context: ApplyContext, ended: ExecutionBatch) -> list[int]:
         or by_tenant[one.handler, tenant] > 1
         or by_session[one.handler, session] > 1
         or pair_slot(tenant, one.handler, one.namespace) in circuits.by_slot
-        or context.outliers.windows.get(session, HandlerPool(one.source.queue, one.source.handler))
-        or not circuits.tripped.keys().isdisjoint(lane_slots(one.queue, tenant, one.handler, one.namespace))
+        or outliers_of(context).windows.get(session, HandlerPool(one.source.queue, one.source.handler))
+        or not circuits.open.keys().isdisjoint(circuit_slots(one.queue, tenant, one.handler, one.namespace))
     ]
 
 
 def _is_healthy(context: ApplyContext, handler: int, failures: int) -> bool:
-    circuits = context.limits.circuits
+    circuits = circuits_of(context)
     baseline, circuit = circuits.baselines.get(slot := handler_slot(handler)), circuits.by_slot.get(slot)
     if baseline is None or not 0 <= context.now_ms - baseline.at_ms < _RECENT_MS:
         return False

@@ -9,11 +9,11 @@ most twice as many failures are excused as the handler's jobs have overcome in a
 
 import numpy as np
 
-from raftsched.state.scheduler.circuits import Circuits
+from raftsched.state.earlier.paces.circuits import Circuits
 from raftsched.state.scheduler.limits import handler_slot
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
-from raftsched.store.queues.circuit_rows import Baseline
+from raftsched.store.earlier.circuit_rows import Baseline
 
 # Failures are usual if at least this many successes needed a retry, and at least this percentage of all successes.
 # A handler with fewer retries trips no circuit anyway.

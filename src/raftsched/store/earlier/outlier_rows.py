@@ -1,32 +1,20 @@
-"""The rows of outlier detection, in the table `meta`. state/rules/executions/outlier_detection.py has the rules.
+"""Level 6's rows of outlier detection, in the table `meta`. state/earlier/paces/outlier_detection.py has the rules."""
 
-Each row is about one session in one pool. Its key is a prefix, the session's id and a hash of the pool's names. Its
-value begins with those names, each followed by a byte that UTF-8 never uses.
-"""
-
-import hashlib
 import struct
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from typing import NamedTuple
 
-from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta.meta_keys import META_EJECTION, META_FAILURE_WINDOWS
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool, read_by_pool, write_by_pool
 from raftsched.store.writer import Writer
 
-_END = b"\xff"
+# In a trickle of jobs, each job would be a probe. So a probe waits for successes of the other workers, whose number
+# doubles up to this.
+PROBE_SPACING = 32
 _WINDOW = struct.Struct(">4q")
 _EJECTION = struct.Struct(">11q3?")
 _LASTING_PROBES = 2
-
-
-class HandlerPool(NamedTuple):
-    """Names the workers that serve a queue and have a handler."""
-
-    queue: str
-    handler: str
 
 
 class Window(NamedTuple):
@@ -74,6 +62,15 @@ class Ejection(NamedTuple):
         return self.is_partial and not self.ends_jobs
 
     @property
+    def earliest_lease_ms(self) -> int:
+        return min(self.probe_ms, self.fill_ms) if self.gets_first_attempts else self.probe_ms
+
+    @property
+    def spaced_probe_ms(self) -> int | None:
+        is_spaced = self.successes_elsewhere >= min(1 << min(self.probes, PROBE_SPACING), PROBE_SPACING)
+        return self.probe_ms if is_spaced else None
+
+    @property
     def is_lasting(self) -> bool:
         """Whether several probes have failed. A briefer ejection is not shown to users."""
         return self.failed_probes >= _LASTING_PROBES
@@ -87,44 +84,27 @@ class Ejection(NamedTuple):
 def write_windows(writer: Writer, session: int, pool: HandlerPool, windows: Mapping[int, Window]) -> None:
     """Stores the windows by tenant, or deletes the row if there are none."""
     body = b"".join([_WINDOW.pack(tenant, *window) for tenant, window in windows.items()])
-    _write(writer, META_FAILURE_WINDOWS, session, pool, body)
+    write_by_pool(writer, META_FAILURE_WINDOWS, session, pool, body)
 
 
 def write_ejection(writer: Writer, session: int, pool: HandlerPool, ejection: Ejection | None) -> None:
-    _write(writer, META_EJECTION, session, pool, _EJECTION.pack(*ejection) if ejection else b"")
+    write_by_pool(writer, META_EJECTION, session, pool, _EJECTION.pack(*ejection) if ejection else b"")
 
 
 def read_windows(reader: View | Writer) -> Iterator[tuple[int, HandlerPool, dict[int, Window]]]:
-    for session, pool, body in _read(reader, META_FAILURE_WINDOWS, 0):
+    for session, pool, body in read_by_pool(reader, META_FAILURE_WINDOWS, 0):
         yield session, pool, {tenant: Window(*fields) for tenant, *fields in _WINDOW.iter_unpack(body)}
 
 
 def read_ejections(reader: View | Writer, only_session: int = 0) -> Iterator[tuple[int, HandlerPool, Ejection]]:
     """Yields the ejections in order of session."""
-    for session, pool, body in _read(reader, META_EJECTION, only_session):
+    for session, pool, body in read_by_pool(reader, META_EJECTION, only_session):
         yield session, pool, Ejection(*_EJECTION.unpack(body))
 
 
-def _write(writer: Writer, prefix: bytes, session: int, pool: HandlerPool, body: bytes) -> None:
-    names, digest = _encoded(pool)
-    key = prefix + keys.pack_id(session) + digest
-    if body:
-        writer.put(writer.tables.meta, key, names + body)
-    else:
-        writer.delete(writer.tables.meta, key)
-
-
-def _read(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, HandlerPool, bytes]]:
-    for key, value in with_prefix(reader, reader.tables.meta, prefix + (keys.pack_id(session) if session else b"")):
-        queue, handler, body = value.split(_END, 2)
-        yield (
-            keys.unpack_id(key.removeprefix(prefix)[: keys.ID_BYTES]),
-            HandlerPool(queue.decode(), handler.decode()),
-            body,
-        )
-
-
-@lru_cache(maxsize=1_024)
-def _encoded(pool: HandlerPool) -> tuple[bytes, bytes]:
-    names = pool.queue.encode() + _END + pool.handler.encode() + _END
-    return names, hashlib.blake2b(names, digest_size=16).digest()
+def lasting_as_circuits(view: View, only_session: int) -> Iterator[tuple[int, HandlerPool, Circuit]]:
+    """Yields the ejections that users see, with the fields that queries read."""
+    for session, pool, one in read_ejections(view, only_session):
+        if one.is_lasting:
+            failures, is_proven = one.failed_probes, int(one.is_confirmed)
+            yield session, pool, Circuit(failures, execution=one.execution, opened_ms=one.since_ms, is_proven=is_proven)

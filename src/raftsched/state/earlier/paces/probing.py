@@ -1,10 +1,10 @@
-"""Chooses the executions that an ejected worker gets: its probes and fills (scheduler/outliers.py).
+"""Chooses the executions that an ejected worker gets: its probes and fills (outliers.py).
 
 The head of the queue would be a poor probe. It is usually a retry of what this worker has failed, and would lose all
 its attempts to probes. Or it is a bad job, which would hide the worker's recovery. So a probe is one of the executions
 that have failed least, but no last retry, and tenants take turns.
 
-The exception is a handler with usual failures (rules/executions/usual_failures.py), which happen on any worker and hide
+The exception is a handler with usual failures (usual_failures.py), which happen on any worker and hide
 a recovery. If its jobs usually fail twice, every second probe prefers a third attempt, even if that is the job's last.
 """
 
@@ -13,17 +13,18 @@ from collections.abc import Callable, Sequence
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.paces import usual_failures
+from raftsched.state.earlier.paces.circuits import circuit_slots
+from raftsched.state.earlier.paces.parts import circuits_of, outliers_of
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import usual_failures
-from raftsched.state.scheduler.limits import handler_slot, lane_slots
-from raftsched.state.scheduler.outliers import earliest_lease_ms
+from raftsched.state.scheduler.limits import handler_slot
 from raftsched.state.scheduler.selection import Taker
 from raftsched.store import arrays
 from raftsched.store.arrays import Mask
+from raftsched.store.earlier.circuit_rows import Baseline
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.circuit_rows import Baseline
+from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
-from raftsched.store.queues.outlier_rows import HandlerPool
 
 # Probes and fills come from this many executions that are next, and that their limits and keys admit together.
 _CANDIDATES = 256
@@ -44,12 +45,12 @@ def take_for_ejected(
 
     `fitting` returns how many executions of a batch, from the first on, the worker can take.
     """
-    outliers, now_ms = context.outliers, context.now_ms
+    outliers, now_ms = outliers_of(context), context.now_ms
     ejection = outliers.ejections.by_pool[pool][session]
-    if now_ms < earliest_lease_ms(ejection) or not (found := _candidates(context, session, queue, handlers)):
+    if now_ms < ejection.earliest_lease_ms or not (found := _candidates(context, session, queue, handlers)):
         return None
     profiles = context.catalog.columns(found["profile"]).settings()
-    baseline = context.limits.circuits.baselines.get(handler_slot(profiles[0].handler))
+    baseline = circuits_of(context).baselines.get(handler_slot(profiles[0].handler))
     if ejection.gets_first_attempts and ejection.fill_ms <= now_ms:
         outliers.note_fill(session, pool, now_ms, baseline.mean_run_ms if baseline else 0)
         if fill := _choose_fill(found, profiles):
@@ -96,7 +97,7 @@ def _candidates(context: ApplyContext, session: int, queue: int, handlers: Handl
     if not handlers.takes_large and (large := found.where(found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES)):
         ready.separate_large(large.ids, large["profile"], context.now_ms)
         return None
-    if context.limits.breakers and context.limits.circuits.tripped:
+    if context.limits.breakers and circuits_of(context).open:
         profiles = context.catalog.by_id(found["profile"].tolist())
         return found.take(arrays.ints([at for at, one in enumerate(profiles) if not _is_left_to_others(context, one)]))
     return found
@@ -105,8 +106,8 @@ def _candidates(context: ApplyContext, session: int, queue: int, handlers: Handl
 def _is_left_to_others(context: ApplyContext, profile: Profile) -> bool:
     since_ms = context.now_ms - _UNCLAIMED_MS
     circuits = map(
-        context.limits.circuits.tripped.get,
-        lane_slots(profile.queue, profile.tenant, profile.handler, profile.namespace),
+        circuits_of(context).open.get,
+        circuit_slots(profile.queue, profile.tenant, profile.handler, profile.namespace),
     )
     return any(one and one.opened_ms and content_at(one, since_ms) < EXECUTION for one in circuits)
 

@@ -1,0 +1,153 @@
+"""Applies the rule of streaks to work: it paces a failing handler, and opens circuit breakers.
+
+| Scope, within one namespace | Has a circuit | Which opens after |
+|---|---|---|
+| a handler | unless its limit says `ignore_streaks` | `handler_streak` failures |
+| a handler; one tenant's jobs of it; a tenant; a queue | under a circuit breaker | failures of `breaker_jobs` jobs |
+
+An open breaker also *spares* its failures, which then cost no attempts. It counts different jobs, so that a few bad
+jobs end as their retry policies say.
+
+Without a breaker, three kinds of failure do not count. The shell handler's jobs are unrelated commands, often on
+different hosts. Jobs with `fifo` must not be overtaken. And under the stopped clock of a test, where attempts take no
+time, an open circuit would stop all work.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from raftsched.model.handler_sets import SHELL_HANDLER
+from raftsched.model.retry import CHILD_FAILED_CLASS, LAST_ATTEMPT_CLASS, is_retryable
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.circuits import streaks
+from raftsched.state.rules.circuits.streaks import Attempt
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions.failures import Failure
+from raftsched.state.scheduler import scopes
+from raftsched.state.scheduler.limits import handler_slot, owner_of
+from raftsched.state.scheduler.scopes import Scope
+from raftsched.store import arrays
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.circuit_rows import Circuit
+
+
+def may_be_outage(settings: Profile, failure: Failure) -> bool:
+    """Whether an error is neither permanent nor caused by a child job, whether or not attempts are left."""
+    if (failure.permanent and LAST_ATTEMPT_CLASS not in failure.classes) or CHILD_FAILED_CLASS in failure.classes:
+        return False
+    permanent = settings.message.non_retryable_errors
+    return not permanent or is_retryable(failure.classes, permanent)
+
+
+def note_failures(
+    context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure], is_ejected: Sequence[bool]
+) -> list[int]:
+    """Counts failures in their circuits, and returns the positions of those that an open breaker spares.
+
+    A failure counts towards opening a circuit only if its worker is not ejected, and no narrower circuit is open.
+    """
+    limits, circuits, columns = context.limits, context.limits.circuits, context.catalog.columns(ended["profile"])
+    kinds = scopes.KINDS if limits.breakers else (scopes.OF_HANDLER,)
+    outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
+    changed, spared = dict[int, Circuit](), []
+    for at, (attempt, profile, failure) in enumerate(zip(streaks.attempts_of(ended), profiles, details, strict=True)):
+        is_explained, is_spared = is_ejected[at], False
+        slots = scopes.slots_over(profile.queue, tenants[at], profile.handler, profile.namespace)
+        for kind, slot in zip(scopes.KINDS, slots, strict=True) if may_be_outage(profile, failure) else ():
+            circuit = changed.get(slot) or circuits.by_slot.get(slot)
+            is_open = bool(circuit and circuit.opened_ms)
+            if kind not in kinds or (not is_open and (is_explained or outweighed[kind][at])):
+                continue
+            has_breaker = limits.has_breaker(slot)
+            if has_breaker or (kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)):
+                circuit = changed[slot] = circuit or Circuit()
+                leased = limits.leased(handler_slot(profile.handler)) + len(ended)
+                circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)
+                _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=kind == scopes.OF_HANDLER)
+                is_explained |= bool(circuit.opened_ms)
+                is_young = context.now_ms - circuit.opened_ms < context.circuit_settings.sparing_ms
+                is_spared |= is_open and bool(circuit.is_proven) and is_young
+        if is_spared and not (failure.permanent or profile.at_most_once_grace_ms):
+            spared.append(at)
+    for slot, circuit in changed.items():
+        circuits.put(slot, circuit)
+    context.limits_eased([*filter(circuits.open.__contains__, changed), *circuits.remove(circuits.excess())])
+    return spared
+
+
+def _outweighed(context: ApplyContext, kinds: Sequence[int], failed: ProfileColumns) -> dict[int, list[bool]]:
+    if not context.succeeded:
+        return dict.fromkeys(kinds, [False] * len(failed))
+    succeeded = context.catalog.columns(np.concatenate([one["profile"] for one in context.succeeded]))
+    ids = {kind: [scopes.ids_of(kind, one.__getitem__) for one in (failed, succeeded)] for kind in kinds}
+    return {kind: streaks.outweighed(context.circuit_settings, *both) for kind, both in ids.items()}
+
+
+def _may_pace(context: ApplyContext, profile: Profile, attempt: Attempt) -> bool:
+    is_exempt = profile.source.handler == SHELL_HANDLER or profile.fifo or attempt.leased_ms == context.now_ms
+    return not (is_exempt or context.limits.ignores_streaks(profile.handler))
+
+
+def _add_failure(
+    context: ApplyContext, circuit: Circuit, attempt: Attempt, *, has_breaker: bool, may_pace: bool
+) -> None:
+    settings, now_ms = context.circuit_settings, context.now_ms
+    streaks.add_failure(settings, circuit, attempt, now_ms)
+    has_many_jobs = len(circuit.jobs) >= settings.breaker_jobs
+    if has_breaker and has_many_jobs and (circuit.opened_ms or streaks.is_long(settings, circuit, len(circuit.jobs))):
+        # The probes slow down as the outage lasts.
+        interval_ms = max((now_ms - (circuit.opened_ms or now_ms)) // 4, settings.handler_probe_ms)
+        streaks.probe_every(circuit, min(interval_ms, settings.breaker_probe_ms), now_ms)
+        circuit.is_proven = 1
+    elif may_pace and not circuit.opened_ms and streaks.is_long(settings, circuit, settings.handler_streak):
+        streaks.probe_every(circuit, settings.handler_probe_ms, now_ms)
+
+
+def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
+    circuits, columns = context.limits.circuits, context.catalog.columns(succeeded["profile"])
+    started_ms = streaks.starts_ms(succeeded)
+    for slot, own in (found := [*circuits.covering(columns.__getitem__, circuits.by_slot)]):
+        if streaks.add_successes(context.circuit_settings, circuits.by_slot[slot], started_ms[own], context.now_ms):
+            circuits.put(slot, circuits.by_slot[slot])
+        else:
+            circuits.remove([slot])
+    context.limits_eased([slot for slot, _ in found if slot in circuits.switched])
+
+
+def on_heartbeat(context: ApplyContext, session: int, previous_ms: int) -> None:
+    """Admits further probes for each attempt of this worker that has become a survivor since its previous heartbeat.
+
+    The circuit stays open, because the service may only have begun to hang.
+    """
+    circuits, settings = context.limits.circuits, context.circuit_settings
+    if not (blocks := lease_blocks.newest(context, session)):
+        return
+    columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
+    counts = arrays.ints([count for block in blocks for count in block.profiles.values()])
+    leased_ms = arrays.ints([block.leased_ms for block in blocks for _ in block.profiles])
+    for slot, own in [*circuits.covering(columns.__getitem__, circuits.open)]:
+        survives_ms = leased_ms[own] + streaks.survival_ms(settings, circuit := circuits.open[slot])
+        is_new = (circuit.began_ms <= leased_ms[own]) & (previous_ms < survives_ms) & (survives_ms <= context.now_ms)
+        if survivors := int(counts[own][is_new].sum()):
+            circuits.add_tokens(slot, survivors * settings.probes_per_survivor, context.now_ms)
+            context.limits_eased([slot])
+
+
+def remove_unwanted(context: ApplyContext) -> list[int]:
+    """Removes the circuits that the limits no longer call for, and returns their slots."""
+    limits = context.limits
+
+    def is_wanted(slot: int, circuit: Circuit) -> bool:
+        is_default = (scope := Scope.of(slot)).kind == scopes.OF_HANDLER and not circuit.is_proven
+        return limits.has_breaker(slot) or (is_default and not limits.ignores_streaks(scope.handler))
+
+    return limits.circuits.remove([slot for slot, one in limits.circuits.by_slot.items() if not is_wanted(slot, one)])
+
+
+def remove_of_names(context: ApplyContext, slots: set[int]) -> list[int]:
+    """Removes the circuits of these handlers, tenants and queues, given by their limits' slots. Returns their slots."""
+    circuits = context.limits.circuits
+    return circuits.remove([slot for slot in circuits.by_slot if owner_of(slot) in slots])

@@ -1,0 +1,210 @@
+"""Applies the rule of streaks to a worker's attempts in one handler pool (scheduler/worker_circuits.py).
+
+A broken worker fails fast, so it always has free slots, and would get most of the work. Errors of every class count.
+
+* A streak *ejects* the worker only while the pool has a worker without one. If all have one, the jobs or their service
+  are at fault, which is for of_work.py to handle.
+* An ejection alone blames nobody, since the other workers may just be busy. The worker is *proven* broken once several
+  of its probes, each of another job, have failed right after a series of successes elsewhere.
+* Without a backlog, each probe waits for such a series. In a trickle of jobs, every job would otherwise be a probe.
+* A probe is never a job's last retry, so it ends no job that a healthy worker could have retried. Until the worker is
+  proven broken, it may be an earlier retry, because the other workers may stay busy for hours.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+
+import numpy as np
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.circuits import streaks
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.scheduler.selection import Taker
+from raftsched.state.scheduler.shares.ledgers import hashed
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
+from raftsched.store.queues.limit_rows import EXECUTION, content_at
+
+# Beyond this many circuits, streaks go uncounted and the pool would look healthy, so nobody is ejected.
+MAX_CIRCUITS = 20_000
+# An ejected worker gets the probe of a paced handler or an open breaker only if the other workers have left it for this
+# long. Several broken workers would otherwise fail all those probes.
+_UNCLAIMED_MS = 500
+
+
+def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
+    """Counts failures against their workers. Returns for each whether its worker is now ejected."""
+    workers, settings, now_ms = context.worker_circuits, context.circuit_settings, context.now_ms
+    profiles, sessions = context.catalog.columns(ended["profile"]).settings(), ended["session"].tolist()
+    pools = [HandlerPool(one.source.queue, one.source.handler) for one in profiles]
+    succeeded = np.concatenate([ended.ids[:0], *(_circuit_ids(context, one) for one in context.succeeded)])
+    outweighed = streaks.outweighed(settings, _circuit_ids(context, ended), succeeded)
+    changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), set[HandlerPool]()
+    for at, attempt in enumerate(streaks.attempts_of(ended)):
+        circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
+        if circuit and circuit.opened_ms:
+            circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
+            circuit.is_proven = int(circuit.proofs >= settings.proving_probes)
+        else:
+            failed_in_pools.add(pools[at])
+            is_full = not circuit and workers.all.count >= MAX_CIRCUITS
+            if outweighed[at] or is_full or context.limits.ignores_streaks(profiles[at].handler):
+                continue
+        circuit = changed[place] = circuit or Circuit()
+        circuit.awaited_successes = settings.worker_streak
+        streaks.add_failure(settings, circuit, attempt, now_ms)
+    for place, circuit in changed.items():
+        workers.put(*place, circuit)
+    peers = _Peers(context)
+    for (session, pool), circuit in changed.items():
+        if _has_streak(context, circuit) and workers.all.count < MAX_CIRCUITS and peers.can_replace(session, pool):
+            interval_ms = settings.broken_worker_probe_ms if circuit.is_proven else settings.worker_probe_ms
+            streaks.probe_every(circuit, interval_ms, now_ms)
+            workers.put(session, pool, circuit)
+    for pool in sorted(failed_in_pools & workers.ejections.by_pool.keys()):
+        for session, circuit in sorted(workers.ejections.by_pool[pool].items()):
+            if not _readmit_if_alone(context, peers, session, pool):
+                _await_successes(context, session, pool, circuit, settings.worker_streak)
+    return [workers.ejections.get(*place) is not None for place in zip(sessions, pools, strict=True)]
+
+
+def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
+    """Counts successes for their own workers, and as evidence against the ejected ones."""
+    workers, started_ms, sessions = context.worker_circuits, streaks.starts_ms(succeeded), succeeded["session"]
+    for pool, in_pool in _by_pool(context, context.catalog.columns(succeeded["profile"])):
+        for session, own in arrays.positions_by_value(sessions[in_pool]):
+            if circuit := workers.all.get(session, pool):
+                _add_successes(context, session, pool, circuit, started_ms[in_pool[own]])
+        for session, circuit in sorted(workers.ejections.by_pool.get(pool, {}).items()):
+            elsewhere = int(np.count_nonzero(sessions[in_pool] != session))
+            _await_successes(context, session, pool, circuit, max(0, circuit.awaited_successes - elsewhere))
+
+
+def on_heartbeat(context: ApplyContext, session: int) -> None:
+    """Applies the rules that depend on time or on the pool's members. A survivor counts as a success."""
+    workers, settings, now_ms = context.worker_circuits, context.circuit_settings, context.now_ms
+    for pool, circuit in sorted(workers.all.by_session[session].items()):
+        was_rewound = max(circuit.began_ms, circuit.at_ms) > now_ms
+        if was_rewound or circuit.expires_ms <= now_ms or pool.queue not in context.sessions[session].queues:
+            workers.put(session, pool, None)
+        elif circuit.opened_ms and not _readmit_if_alone(context, _Peers(context), session, pool):
+            until_ms = now_ms - streaks.survival_ms(settings, circuit)
+            if leased_ms := [one for one in _lease_times_ms(context, session, pool) if one <= until_ms]:
+                _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
+
+
+def remove(context: ApplyContext, places: Sequence[tuple[int, HandlerPool]]) -> None:
+    for place in sorted(places):
+        context.worker_circuits.put(*place, None)
+
+
+def take_probe(
+    context: ApplyContext, session: int, pool: HandlerPool, queue: int, handlers: HandlerSet
+) -> ExecutionBatch | None:
+    """Removes an ejected worker's probe from the ready queue, if one is due and suitable."""
+    circuit, ready = context.worker_circuits.ejections.by_pool[pool][session], context.ready
+    if content_at(circuit, context.now_ms) < EXECUTION:
+        return None
+    may_probe = partial(_may_probe, context, handlers, bool(circuit.is_proven))
+    selection = ready.select([queue], 1, handlers, Taker(session, probe_turn=circuit.turn, may_probe=may_probe))
+    circuit.content, circuit.at_ms, circuit.turn = 0, context.now_ms, circuit.turn + 1
+    context.worker_circuits.put(session, pool, circuit)
+    if not selection.parts:
+        return None
+    if not may_probe(found := context.executions.read(selection.ids_by_turn())).all():
+        ready.put_back(selection, found["profile"])
+        return None
+    ready.take(selection)
+    # The execution may yet be ended instead of leased.
+    ready.limits_eased([*selection.allowance.spent])
+    return found
+
+
+def _may_probe(context: ApplyContext, handlers: HandlerSet, is_proven: bool, found: ExecutionBatch) -> Mask:
+    columns, circuits = context.catalog.columns(found["profile"]), context.limits.circuits
+    has_attempts = found["failures"] + 1 < [one.message.max_attempts for one in columns.settings()]
+    is_fit: Mask = (found["failures"] == 0) | (has_attempts & (not is_proven))
+    is_fit &= (found.payload_bytes <= SMALL_PAYLOAD_MAX_BYTES) | handlers.takes_large
+    for slot, own in circuits.covering(columns.__getitem__, circuits.open):
+        is_fit[own] &= content_at(circuits.open[slot], context.now_ms - _UNCLAIMED_MS) >= EXECUTION
+    return is_fit
+
+
+def _has_streak(context: ApplyContext, circuit: Circuit | None) -> bool:
+    if circuit is None:
+        return False
+    settings = context.circuit_settings
+    return bool(circuit.opened_ms) or streaks.is_long(settings, circuit, settings.worker_streak)
+
+
+class _Peers:
+    """Finds workers without a streak. It caches its results, so it is valid until a streak changes."""
+
+    def __init__(self, context: ApplyContext) -> None:
+        self._context = context
+        self._found: dict[tuple[HandlerPool, str], bool] = {}
+
+    def can_replace(self, session: int, pool: HandlerPool) -> bool:
+        """Whether such a worker could take over the session's work: it serves its namespaces, and is not draining."""
+        context, groups = self._context, self._context.worker_groups
+        if (case := (pool, namespace := groups.handlers_of(session).namespace)) not in self._found:
+            self._found[case] = any(
+                not (
+                    context.sessions[peer].draining or _has_streak(context, context.worker_circuits.all.get(peer, pool))
+                )
+                for handlers in groups.serving(pool.queue)
+                if handlers.takes(pool.handler, namespace)
+                for peer in groups.members(pool.queue, handlers)
+            )
+        return self._found[case]
+
+
+def _readmit_if_alone(context: ApplyContext, peers: _Peers, session: int, pool: HandlerPool) -> bool:
+    """Ends an ejection if no worker can take over. The streak stays, so the next failure may eject the worker again."""
+    if peers.can_replace(session, pool):
+        return False
+    streaks.close(circuit := context.worker_circuits.all.by_pool[pool][session])
+    context.worker_circuits.put(session, pool, circuit)
+    return True
+
+
+def _add_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, started_ms: Ints) -> None:
+    was_proven = circuit.is_proven
+    is_kept = streaks.add_successes(context.circuit_settings, circuit, started_ms, context.now_ms)
+    # The ejection of a proven worker was no false alarm.
+    context.worker_circuits.put(session, pool, circuit if is_kept and circuit.is_proven == was_proven else None)
+
+
+def _await_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, count: int) -> None:
+    if count != circuit.awaited_successes:
+        circuit.awaited_successes = count
+        context.worker_circuits.put(session, pool, circuit)
+
+
+def _circuit_ids(context: ApplyContext, ended: ExecutionBatch) -> Ints:
+    columns = context.catalog.columns(ended["profile"])
+    return hashed(ended["session"]) + (columns["queue"] << 32 | columns["handler"])
+
+
+def _by_pool(context: ApplyContext, columns: ProfileColumns) -> list[tuple[HandlerPool, Ints]]:
+    """Returns the items' pools in which any worker has a circuit, with the positions of their items."""
+    by_traits = {traits: HandlerPool(traits.source.queue, traits.source.handler) for traits in columns.counts}
+    if not (pools := sorted(context.worker_circuits.all.by_pool.keys() & by_traits.values())):
+        return []
+    numbers = {pool: number for number, pool in enumerate(pools)}
+    found = arrays.positions_by_value(columns.each(lambda traits: numbers.get(by_traits[traits], -1)))
+    return [(pools[number], positions) for number, positions in found if number >= 0]
+
+
+def _lease_times_ms(context: ApplyContext, session: int, pool: HandlerPool) -> list[int]:
+    """Returns when the session's newest unfinished attempts in the pool were leased."""
+    return [
+        block.leased_ms
+        for block in lease_blocks.newest(context, session)
+        if any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
+    ]

@@ -1,0 +1,162 @@
+"""Chooses the *probes* of an open circuit: the few executions that start while the others wait.
+
+The fair shares decide whether such work gets a slot. They would fill it with the oldest execution, which is often a bad
+job that keeps the circuit open. So that execution is exchanged for one of these, in turn:
+
+1. The newest, so that new work never waits long for old failures.
+2. One of a series that spreads evenly over the tenants, and over the backlog of each.
+3. The oldest. Jobs that always need several attempts would otherwise never get to succeed.
+
+The first two turns prefer executions that have failed least. A probe obeys all limits and keys. It may overtake in a
+FIFO lane, but under a concurrency key with a limit of 1 it overtakes only executions that have failed more often.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from heapq import nlargest, nsmallest
+
+import numpy as np
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler.buckets import rate_of
+from raftsched.state.scheduler.candidates import Window
+from raftsched.state.scheduler.cursors import LAST, USED
+from raftsched.state.scheduler.key_queues import WAITER_BYTES
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, Entries
+from raftsched.state.scheduler.limits import key_slot, lane_slots
+from raftsched.state.scheduler.scopes import Scope
+from raftsched.state.scheduler.selection import Selection, Taker
+from raftsched.state.scheduler.source import Source
+from raftsched.store import arrays
+from raftsched.store.arrays import Records
+from raftsched.store.queues.ready_blocks import LANE_FLAGS
+
+_NEWEST, _SPREAD, _OLDEST = _TURNS = range(3)
+# These bound a probe's work: the tenants that it compares in each priority, the executions that it reads for each turn
+# or key, and the executions that a selection exchanges for one circuit.
+_MOST_TENANTS, _SAMPLED, _MOST_EXCHANGED = 1_024, 64, 64
+# Under a concurrency key with a limit of 1, a probe is one of this many first waiters.
+_MOST_BEHIND = 256
+# The fraction of the golden ratio, out of _ONE. Its multiples fill a range without leaving large gaps.
+_GOLDEN, _ONE = 2_654_435_769, 1 << 32
+_LANE = ["queue", "tenant", "handler", "namespace"]
+_KEY = ["concurrency_key", "concurrency_limit", "concurrency_rate"]
+
+
+class Probes:
+    """The probes of one selection. The result does not depend on what this replica has throttled."""
+
+    def __init__(
+        self, source: Source, selection: Selection, queues: Sequence[int], handlers: HandlerSet, taker: Taker
+    ) -> None:
+        self._source, self._selection, self._allowance = source, selection, selection.allowance
+        self._queues, self._handlers, self._taker = queues, handlers, taker
+
+    def choose(self) -> None:
+        """Exchanges the selected executions that are under an open circuit, or that an ejected worker gets."""
+        records, circuits = self._source.read_records(self._selection.ids_by_turn()), self._allowance.circuits
+        if self._taker.may_probe:
+            self._exchange(records, Scope(), self._taker.probe_turn)
+            return
+        is_done = np.zeros(len(records), np.bool_)
+        # The widest circuit has the most to choose from.
+        for slot, own in reversed([*circuits.covering(lambda name: arrays.ints(records[name]), circuits.open)]):
+            if len(left := own[~is_done[own]][:_MOST_EXCHANGED]):
+                self._exchange(records.take(left), Scope.of(slot), circuits.open[slot].turn)
+            is_done[own] = True
+
+    def _exchange(self, selected: Records, scope: Scope, turn: int) -> None:
+        source, left = self._source, len(selected)
+        for at in range(left):
+            self._spend(selected[at : at + 1], -1)
+        source.deselect(self._selection, selected)
+        if left > 1 and turn % len(_TURNS) == _OLDEST:
+            turn += 1
+        sample = _sample(self._lanes(scope, turn), ENTRY_BYTES, turn)
+        candidates, taken = self._ranked([*sample, *selected["execution"].tolist()], turn), set[int]()
+        for at in range(len(candidates)):
+            if left and (record := candidates[at : at + 1])["execution"].item() not in taken and self._fits(record):
+                record = self._best_of_key(record, turn) if record["concurrency_key"].item() else record
+                self._spend(record, 1)
+                source.select_also(self._selection, record)
+                taken.add(record["execution"].item())
+                left -= 1
+
+    def _lanes(self, scope: Scope, turn: int) -> list[Entries]:
+        """Returns the scope's lanes that can give an execution, by tenant."""
+        source, found = self._source, list[Entries]()
+        start = {LAST: turn * _GOLDEN % _ONE * source.newest_tenant // _ONE, USED: 1}
+        for queue in [one for one in self._queues if scope.queue in (0, one)]:
+            for rank, ready in sorted(source.open_priorities(queue, self._allowance).items()):
+                foreign = ready.foreign_groups(self._handlers) | {
+                    group
+                    for group in ready.groups.values()
+                    if scope.handler not in (0, group.handler_id) or scope.namespace not in (0, group.namespace_id)
+                }
+                wait = partial(source.wait, queue, self._allowance)
+                window = Window(rank, ready, foreign, start, self._allowance, wait)
+                if scope.tenant:
+                    window.include([scope.tenant])
+                else:
+                    window.extend_to(_MOST_TENANTS)
+                by_tenant = sorted(zip([one.tenant for one in window.tenants], window.lanes, strict=True))
+                found += [entries for _, own in by_tenant for entries in sorted(own.values())]
+        return found
+
+    def _ranked(self, ids: list[int], turn: int) -> Records:
+        """Returns the READY records of the executions, the best probe first. Equals keep their order."""
+        found = self._source.accounts.read(arrays.ints([*dict.fromkeys(ids)]))
+        is_unfit = (found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES) & (not self._handlers.takes_large)
+        if self._taker.may_probe:
+            is_unfit |= ~self._taker.may_probe(found)
+        # A breaker's probes fail without being counted, so the time of the last lease decides among them.
+        ranks = (found.ids,) if turn % len(_TURNS) == _OLDEST else (found["leased_ms"], found["failures"])
+        return self._source.read_records(found.ids[np.lexsort((*ranks, is_unfit))])
+
+    def _best_of_key(self, admitted: Records, turn: int) -> Records:
+        """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""
+        key, limit, _ = admitted[_KEY].item()
+        waiters = self._source.key_queues.packed(admitted["rank"].item(), key)
+        if limit & ~LANE_FLAGS == 1:
+            ids = _ids(waiters[: _MOST_BEHIND * WAITER_BYTES], WAITER_BYTES)
+        else:
+            ids = _sample([waiters], WAITER_BYTES, turn)
+        found = self._ranked([*ids, admitted["execution"].item()], turn)
+        return found.compress(found[_LANE + _KEY] == admitted[_LANE + _KEY])[:1]
+
+    def _fits(self, record: Records) -> bool:
+        key, limit, rate = record[_KEY].item()
+        if key and self._allowance.key_left(key, limit & ~LANE_FLAGS, rate_of(rate) if rate else None) <= 0:
+            return False
+        return all(self._allowance.left(slot) > 0 for slot in lane_slots(*record[_LANE].item()))
+
+    def _spend(self, record: Records, count: int) -> None:
+        key, _, rate = record[_KEY].item()
+        for slot in (*lane_slots(*record[_LANE].item()), *([key_slot(key)] if key else ())):
+            self._allowance.spend(slot, count)
+        if rate:
+            self._allowance.take_tokens(key, rate_of(rate), count)
+
+
+def _sample(found: Sequence[Entries], size: int, turn: int) -> list[int]:
+    """Returns the ids of candidates, the turn's favourites first. Each entry of the lanes has `size` bytes."""
+    if not found:
+        return []
+    if turn % len(_TURNS) == _OLDEST:
+        heads = nsmallest(_SAMPLED, found, key=lanes.oldest)
+        return nsmallest(_SAMPLED, (one for own in heads for one in _ids(own[: _SAMPLED * size], size)))
+    tails = nlargest(_SAMPLED, found, key=lambda own: own[-size:])
+    newest = nlargest(_SAMPLED, (one for own in tails for one in _ids(own[-_SAMPLED * size :], size)))
+    spread = []
+    for step in range(_SAMPLED):
+        lane, within = divmod((turn + step * _SAMPLED) * _GOLDEN % _ONE * len(found), _ONE)
+        spread += _ids(found[lane], size, [within * (len(found[lane]) // size) // _ONE])
+    return newest + spread if turn % len(_TURNS) == _NEWEST else spread + newest
+
+
+def _ids(entries: Entries, size: int, positions: Sequence[int] | None = None) -> list[int]:
+    """Returns the ids of a lane's entries: all, or those at these positions."""
+    chosen = range(len(entries) // size) if positions is None else positions
+    return [lanes.oldest(entries[at * size : (at + 1) * size]) for at in chosen]

@@ -1,0 +1,60 @@
+"""Names the work that a circuit covers, its *scope*, by a slot (limits.py).
+
+A scope lies within one namespace, and has a handler, a handler and a tenant, a tenant, or a queue. Its slot is the
+complement of the packed ids, with 0 for the names that it lacks. So it is negative, and equals no limit's slot.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftsched.state.scheduler.shares.ledgers import hashed
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints
+
+_ID = (1 << 32) - 1
+_QUEUE, _NAMESPACE, _HANDLER, _TENANT = _ID << 96, _ID << 64, _ID << 32, _ID
+
+# A scope's *kind* is the mask of its names. KINDS has the narrowest first.
+OF_PAIR, OF_HANDLER = _NAMESPACE | _HANDLER | _TENANT, _NAMESPACE | _HANDLER
+OF_TENANT, OF_QUEUE = _NAMESPACE | _TENANT, _NAMESPACE | _QUEUE
+KINDS = OF_PAIR, OF_HANDLER, OF_TENANT, OF_QUEUE
+
+# Returns the ids under "queue", "namespace", "handler" or "tenant" for some executions or lanes.
+Columns = Callable[[str], Ints]
+
+
+class Scope(NamedTuple):
+    """Interned ids, with 0 for any."""
+
+    queue: int = 0
+    namespace: int = 0
+    handler: int = 0
+    tenant: int = 0
+
+    @classmethod
+    def of(cls, slot: int) -> "Scope":
+        return cls(~slot >> 96, ~slot >> 64 & _ID, ~slot >> 32 & _ID, ~slot & _ID)
+
+    @property
+    def kind(self) -> int:
+        return OF_QUEUE if self.queue else OF_TENANT if not self.handler else OF_PAIR if self.tenant else OF_HANDLER
+
+
+def slots_over(queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, int, int, int]:
+    """Returns the slots of the scopes that cover a lane, in the order of KINDS."""
+    names = queue << 96 | namespace << 64 | handler << 32 | tenant
+    return ~(names & OF_PAIR), ~(names & OF_HANDLER), ~(names & OF_TENANT), ~(names & OF_QUEUE)
+
+
+def ids_of(kind: int, columns: Columns) -> Ints:
+    """Returns a 64-bit hash of each item's scope of this kind, because slots do not fit into an array."""
+    high = columns("namespace") | columns("queue") << 32 if kind & _QUEUE else columns("namespace")
+    low = (columns("handler") << 32 if kind & _HANDLER else 0) | (columns("tenant") if kind & _TENANT else 0)
+    return hashed(high) + low
+
+
+def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
+    """Returns the slot for each distinct result of `ids_of`."""
+    samples, at = arrays.last_positions(ids), KINDS.index(kind)
+    lanes = (columns(name)[samples].tolist() for name in ("queue", "tenant", "handler", "namespace"))
+    return {one: slots[at] for one, slots in zip(ids[samples].tolist(), map(slots_over, *lanes), strict=True)}

@@ -1,0 +1,1 @@
+"""Tests of state/rules/circuits/, which need the lease planner."""

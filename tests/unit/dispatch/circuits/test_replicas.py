@@ -1,0 +1,81 @@
+"""Circuits decide alike on a replica that restarts often, and across the rise from level 6."""
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.scheduler import probes
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
+from tests.soak import seeds
+from tests.unit.dispatch.circuits.fleet import Fleet, always, never
+from tests.unit.state.support.machines import QUEUE, Node
+
+
+@pytest.mark.suite("long")
+@pytest.mark.parametrize("seed", seeds(2, 60))
+def test_a_replica_that_restarts_often_decides_alike(
+    fleet: Fleet, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Limits, keys and circuits overlap in every way. Each healthy job must run in the end, within its key's limit."""
+    rng, good = random.Random(seed), 0
+    monkeypatch.setattr(probes, "_MOST_TENANTS", 3)
+    settings = command_pb2.LeaderStarted(circuit_settings=fleet.node.machine._context.circuit_settings)
+    settings.circuit_settings.handler_streak, settings.circuit_settings.breaker_jobs = 12, 6
+    fleet.node.do(settings)
+    fleet.nodes, fleet.step_ms, fleet.run_ms = rng.choice((1, 3)), 250, rng.choice((250, 5_000))
+    for fails in (never, never, always)[: rng.randint(1, 3)]:
+        fleet.add(fails, slots=rng.choice((2, 10)), queues=[QUEUE, "second"])
+    for name, scope in (("*", 3), (QUEUE, LIMIT_SCOPE_QUEUE), ("t0", LIMIT_SCOPE_TENANT)):
+        if rng.random() < 0.4:
+            fleet.put_limit(name, scope, circuit_breaker=True)
+    fleet.put_limit(rng.choice(("*", "t1")), LIMIT_SCOPE_TENANT, concurrency=3, rate=rng.choice((0, 4_000)))
+    for _ in range(25):
+        fleet.fails = always if rng.random() < 0.6 else never
+        key, tag = rng.randrange(5), rng.choice(("good", "good", "bad"))
+        terms = {"concurrency_key": f"k{key}", "concurrency_limit": key, "concurrency_rate": 5_000 * (key == 2)}
+        good += (count := rng.randint(1, 8)) * (tag == "good")
+        fleet.send(
+            count,
+            tag,
+            handler=rng.choice(("mail", "mail", "other")),
+            namespace=rng.choice(("default", "default", "staging")),
+            queue=rng.choice((QUEUE, QUEUE, "second")),
+            tenants=[f"t{rng.randrange(6)}" for _ in range(2)],
+            priority=rng.choice((0, 0, 5)),
+            fifo=rng.random() < 0.2,
+            max_attempts=2 if tag == "bad" else 1_000,
+            max_backoff_ms=1_000,
+            **terms if key in (1, 2, 3) else {},
+        )
+        fleet.run(rng.choice((0.25, 1)))
+    assert fleet.ever_open
+    fleet.node.check()
+    fleet.fails, fleet.step_ms = never, 1_000
+    fleet.run(900, lambda: fleet.succeeded["good"] == good)
+    assert fleet.succeeded["good"] == good
+    with closing((twin := Node(tmp_path / "twin", node_id=2)).machine):
+        for entry in fleet.node.entries:
+            twin.apply(entry)
+            if rng.random() < 0.15:
+                twin.drop_memory()
+        assert twin.machine.digest == fleet.node.machine.digest
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_6])
+def test_a_breaker_and_an_ejection_of_level_6_begin_again_at_level_7(fleet: Fleet) -> None:
+    fleet.put_limit("mail", circuit_breaker=True)
+    fleet.add()
+    broken = fleet.add(always)
+    fleet.fails = lambda attempt: attempt.handler == "mail"
+    fleet.send(100)
+    fleet.send(200, "good", handler="other")
+    fleet.run(3)
+    assert (bool(fleet.open), fleet.blamed) == (True, {broken.session})
+    fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
+    assert not [key for key, _ in fleet.node.table("meta") if key.startswith((b"circuit/", b"baseline/", b"ejection"))]
+    fleet.run(3)
+    assert (bool(fleet.open), fleet.ejected, fleet.dead) == (True, {broken.session}, 0)
