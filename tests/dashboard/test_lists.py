@@ -92,3 +92,14 @@ def test_an_ejected_worker_is_shown_with_its_handlers(visitor: Visitor, shop: Sh
     visitor.page.route("**/api/workers?*", lambda route: route.fulfill(json=listed))
     visitor.open(shop.url, "workers")
     visitor.sees("Ejected", within=visitor.row("Gets only probes of mail.send"))
+    visitor.press(f"Close circuit of the worker {listed['items'][0]['name']}")
+    visitor.sees("No circuit was open.", within=visitor.page.get_by_role("status"))
+
+
+def test_the_handlers_with_an_open_breaker_are_listed_under_the_wildcard(visitor: Visitor, shop: Shop) -> None:
+    limit = {"scope": "HANDLER", "name": "*", "circuit_breaker": True, "open_circuits": 2, "open_handlers": ["fax"]}
+    listed = shop.get("limits") | {"items": [limit | {"leased": 0}]}
+    visitor.page.route("**/api/limits?*", lambda route: route.fulfill(json=listed))
+    visitor.open(shop.url, "limits")
+    visitor.press("Close circuit of the handler fax")
+    visitor.sees("No circuit was open.", within=visitor.page.get_by_role("status"))

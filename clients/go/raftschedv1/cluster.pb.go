@@ -272,8 +272,12 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_WORKER HealthProblemKind = 4
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
-	// A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
+	// A worker is proven broken: it keeps failing while other workers succeed. It gets only probes. Since 0.6.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_EJECTED HealthProblemKind = 20
+	// A worker gets only probes, since its last attempts failed. The jobs may be at fault. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_PROBED HealthProblemKind = 21
+	// A handler is paced, because its attempts keep failing. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_HANDLER_PACED HealthProblemKind = 22
 	// A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_ABSENT HealthProblemKind = 30
 	// Jobs are being retried, or have a dead letter and no success since.
@@ -302,6 +306,8 @@ var (
 		4:  "HEALTH_PROBLEM_KIND_NO_WORKER",
 		5:  "HEALTH_PROBLEM_KIND_NO_HANDLER",
 		20: "HEALTH_PROBLEM_KIND_WORKER_EJECTED",
+		21: "HEALTH_PROBLEM_KIND_WORKER_PROBED",
+		22: "HEALTH_PROBLEM_KIND_HANDLER_PACED",
 		30: "HEALTH_PROBLEM_KIND_WORKER_ABSENT",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
@@ -319,6 +325,8 @@ var (
 		"HEALTH_PROBLEM_KIND_NO_WORKER":             4,
 		"HEALTH_PROBLEM_KIND_NO_HANDLER":            5,
 		"HEALTH_PROBLEM_KIND_WORKER_EJECTED":        20,
+		"HEALTH_PROBLEM_KIND_WORKER_PROBED":         21,
+		"HEALTH_PROBLEM_KIND_HANDLER_PACED":         22,
 		"HEALTH_PROBLEM_KIND_WORKER_ABSENT":         30,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
@@ -1629,7 +1637,7 @@ type HealthProblem struct {
 	Channel      string `protobuf:"bytes,16,opt,name=channel,proto3" json:"channel,omitempty"`
 	// A one-line summary of the latest error.
 	Error string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
-	// The name of an ejected worker. Since 0.6.0.
+	// The name of a broken or absent worker. Since 0.6.0.
 	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The id of the FailureGroup of execution_id, if that has failed. Since 0.6.0.
 	FailureGroup  string `protobuf:"bytes,19,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
@@ -2101,8 +2109,8 @@ type Worker struct {
 	Handlers []string `protobuf:"bytes,6,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// True if the worker is shutting down and is finishing its running handlers. Always false at cluster level 1.
 	Draining bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
-	// The handlers of which the worker gets only probes, because it fails their jobs and other workers do not. Sorted by
-	// name. Since 0.6.0.
+	// The handlers of which the worker gets only probes, because its last attempts of them failed. The worker need not
+	// be at fault. Sorted by name. Since 0.6.0.
 	EjectedHandlers []string `protobuf:"bytes,8,rep,name=ejected_handlers,json=ejectedHandlers,proto3" json:"ejected_handlers,omitempty"`
 	// Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at
 	// most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead
@@ -3149,7 +3157,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xb5\x04\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\x83\x05\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3158,6 +3166,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x1dHEALTH_PROBLEM_KIND_NO_WORKER\x10\x04\x12\"\n" +
 	"\x1eHEALTH_PROBLEM_KIND_NO_HANDLER\x10\x05\x12&\n" +
 	"\"HEALTH_PROBLEM_KIND_WORKER_EJECTED\x10\x14\x12%\n" +
+	"!HEALTH_PROBLEM_KIND_WORKER_PROBED\x10\x15\x12%\n" +
+	"!HEALTH_PROBLEM_KIND_HANDLER_PACED\x10\x16\x12%\n" +
 	"!HEALTH_PROBLEM_KIND_WORKER_ABSENT\x10\x1e\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +

@@ -46,7 +46,7 @@ const (
 	// The concurrency limit of a queue, tenant or handler is reached.
 	ExplainReason_EXPLAIN_REASON_LIMIT_FULL   ExplainReason = 14
 	ExplainReason_EXPLAIN_REASON_RATE_LIMITED ExplainReason = 15
-	// Most attempts of the handler fail, so it starts no faster than while they succeeded. Since 0.6.0.
+	// The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_HANDLER_PACED ExplainReason = 25
 	// The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_CIRCUIT_OPEN          ExplainReason = 26
@@ -80,7 +80,7 @@ const (
 	ExplainReason_EXPLAIN_REASON_JOURNAL_WARNING ExplainReason = 70
 	// Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it. Since 0.5.0.
 	ExplainReason_EXPLAIN_REASON_SIGNAL_TOO_LATE ExplainReason = 71
-	// Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
+	// A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_WORKER_EJECTED ExplainReason = 72
 	// A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_WORKER_ABSENT ExplainReason = 80

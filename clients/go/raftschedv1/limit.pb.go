@@ -92,18 +92,25 @@ type Limit struct {
 	// The tenant's weight: competing tenants get slot time in proportion to their weights.
 	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Whether executions wait, with their attempts unspent, while nearly all attempts fail. A few probes find the
-	// recovery. The handler "*", which takes no other option, sets this for every handler. Since 0.6.0.
+	// Whether executions wait, with their attempts unspent, once many different jobs have failed in a row. A few probes
+	// find the recovery. The handler "*" sets this for every handler without ignore_streaks. Since 0.6.0.
 	CircuitBreaker bool `protobuf:"varint,7,opt,name=circuit_breaker,json=circuitBreaker,proto3" json:"circuit_breaker,omitempty"`
+	// Whether failures never pace the handler, and eject none of its workers. Only for the scope HANDLER, and not with
+	// circuit_breaker. The handler "*", which takes only one of these two options, sets this for every handler without a
+	// breaker. Needs cluster level 7. Since 0.7.0.
+	IgnoreStreaks bool `protobuf:"varint,8,opt,name=ignore_streaks,json=ignoreStreaks,proto3" json:"ignore_streaks,omitempty"`
 	// Output only. The number of current leases that count against the limit; 0 for the default limit.
 	Leased uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
 	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.
 	Warning string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
 	// Whether this is the default limit: the tenant "*", put at level 4 or later. Ignored in requests. Since 0.4.0.
 	IsDefault bool `protobuf:"varint,12,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
-	// The number of circuits that this limit's breaker has open now. A handler has one circuit for each tenant, and one
-	// for all tenants. Ignored in requests. Since 0.6.0.
-	OpenCircuits  uint32 `protobuf:"varint,13,opt,name=open_circuits,json=openCircuits,proto3" json:"open_circuits,omitempty"`
+	// The number of circuits that this limit's breaker has open now. In each namespace, a handler has one circuit for
+	// each tenant, and one for all tenants. Ignored in requests. Since 0.6.0.
+	OpenCircuits uint32 `protobuf:"varint,13,opt,name=open_circuits,json=openCircuits,proto3" json:"open_circuits,omitempty"`
+	// For the handler "*" with a circuit breaker: the handlers whose breaker is open, at most 1,000, sorted by name.
+	// Ignored in requests. Since 0.7.0.
+	OpenHandlers  []string `protobuf:"bytes,14,rep,name=open_handlers,json=openHandlers,proto3" json:"open_handlers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,6 +194,13 @@ func (x *Limit) GetCircuitBreaker() bool {
 	return false
 }
 
+func (x *Limit) GetIgnoreStreaks() bool {
+	if x != nil {
+		return x.IgnoreStreaks
+	}
+	return false
+}
+
 func (x *Limit) GetLeased() uint64 {
 	if x != nil {
 		return x.Leased
@@ -213,6 +227,13 @@ func (x *Limit) GetOpenCircuits() uint32 {
 		return x.OpenCircuits
 	}
 	return 0
+}
+
+func (x *Limit) GetOpenHandlers() []string {
+	if x != nil {
+		return x.OpenHandlers
+	}
+	return nil
 }
 
 type PutLimitRequest struct {
@@ -546,11 +567,193 @@ func (x *DeleteLimitResponse) GetIndex() uint64 {
 	return 0
 }
 
+type CloseCircuitsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Exactly one name is required.
+	//
+	// Types that are valid to be assigned to Subject:
+	//
+	//	*CloseCircuitsRequest_Handler
+	//	*CloseCircuitsRequest_Queue
+	//	*CloseCircuitsRequest_Tenant
+	//	*CloseCircuitsRequest_Worker
+	Subject isCloseCircuitsRequest_Subject `protobuf_oneof:"subject"`
+	// Works like PauseJobRequest.request_id, scoped to the subject.
+	RequestId     *string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseCircuitsRequest) Reset() {
+	*x = CloseCircuitsRequest{}
+	mi := &file_raftsched_v1_limit_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseCircuitsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseCircuitsRequest) ProtoMessage() {}
+
+func (x *CloseCircuitsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_limit_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseCircuitsRequest.ProtoReflect.Descriptor instead.
+func (*CloseCircuitsRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_limit_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CloseCircuitsRequest) GetSubject() isCloseCircuitsRequest_Subject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *CloseCircuitsRequest) GetHandler() string {
+	if x != nil {
+		if x, ok := x.Subject.(*CloseCircuitsRequest_Handler); ok {
+			return x.Handler
+		}
+	}
+	return ""
+}
+
+func (x *CloseCircuitsRequest) GetQueue() string {
+	if x != nil {
+		if x, ok := x.Subject.(*CloseCircuitsRequest_Queue); ok {
+			return x.Queue
+		}
+	}
+	return ""
+}
+
+func (x *CloseCircuitsRequest) GetTenant() string {
+	if x != nil {
+		if x, ok := x.Subject.(*CloseCircuitsRequest_Tenant); ok {
+			return x.Tenant
+		}
+	}
+	return ""
+}
+
+func (x *CloseCircuitsRequest) GetWorker() string {
+	if x != nil {
+		if x, ok := x.Subject.(*CloseCircuitsRequest_Worker); ok {
+			return x.Worker
+		}
+	}
+	return ""
+}
+
+func (x *CloseCircuitsRequest) GetRequestId() string {
+	if x != nil && x.RequestId != nil {
+		return *x.RequestId
+	}
+	return ""
+}
+
+type isCloseCircuitsRequest_Subject interface {
+	isCloseCircuitsRequest_Subject()
+}
+
+type CloseCircuitsRequest_Handler struct {
+	// Ends the handler's pace and breakers, and the ejections of its workers.
+	Handler string `protobuf:"bytes,1,opt,name=handler,proto3,oneof"`
+}
+
+type CloseCircuitsRequest_Queue struct {
+	// Ends the queue's breaker, and the ejections of its workers.
+	Queue string `protobuf:"bytes,2,opt,name=queue,proto3,oneof"`
+}
+
+type CloseCircuitsRequest_Tenant struct {
+	// Ends the tenant's breaker, and those that handlers have for this tenant.
+	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3,oneof"`
+}
+
+type CloseCircuitsRequest_Worker struct {
+	// Ends the ejections of the workers with this name.
+	Worker string `protobuf:"bytes,4,opt,name=worker,proto3,oneof"`
+}
+
+func (*CloseCircuitsRequest_Handler) isCloseCircuitsRequest_Subject() {}
+
+func (*CloseCircuitsRequest_Queue) isCloseCircuitsRequest_Subject() {}
+
+func (*CloseCircuitsRequest_Tenant) isCloseCircuitsRequest_Subject() {}
+
+func (*CloseCircuitsRequest_Worker) isCloseCircuitsRequest_Subject() {}
+
+type CloseCircuitsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of circuits that were open. Unset if the request is a repeat of one that has been applied.
+	Closed        *uint32 `protobuf:"varint,1,opt,name=closed,proto3,oneof" json:"closed,omitempty"`
+	Index         uint64  `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseCircuitsResponse) Reset() {
+	*x = CloseCircuitsResponse{}
+	mi := &file_raftsched_v1_limit_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseCircuitsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseCircuitsResponse) ProtoMessage() {}
+
+func (x *CloseCircuitsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_limit_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseCircuitsResponse.ProtoReflect.Descriptor instead.
+func (*CloseCircuitsResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_limit_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CloseCircuitsResponse) GetClosed() uint32 {
+	if x != nil && x.Closed != nil {
+		return *x.Closed
+	}
+	return 0
+}
+
+func (x *CloseCircuitsResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_raftsched_v1_limit_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xd8\x02\n" +
+	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xa4\x03\n" +
 	"\x05Limit\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -559,13 +762,15 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"rate_per_s\x18\x04 \x01(\x01R\bratePerS\x12\x14\n" +
 	"\x05burst\x18\x05 \x01(\rR\x05burst\x12\x16\n" +
 	"\x06weight\x18\x06 \x01(\rR\x06weight\x12'\n" +
-	"\x0fcircuit_breaker\x18\a \x01(\bR\x0ecircuitBreaker\x12\x16\n" +
+	"\x0fcircuit_breaker\x18\a \x01(\bR\x0ecircuitBreaker\x12%\n" +
+	"\x0eignore_streaks\x18\b \x01(\bR\rignoreStreaks\x12\x16\n" +
 	"\x06leased\x18\n" +
 	" \x01(\x04R\x06leased\x12\x18\n" +
 	"\awarning\x18\v \x01(\tR\awarning\x12\x1d\n" +
 	"\n" +
 	"is_default\x18\f \x01(\bR\tisDefault\x12#\n" +
-	"\ropen_circuits\x18\r \x01(\rR\fopenCircuits\"o\n" +
+	"\ropen_circuits\x18\r \x01(\rR\fopenCircuits\x12#\n" +
+	"\ropen_handlers\x18\x0e \x03(\tR\fopenHandlers\"o\n" +
 	"\x0fPutLimitRequest\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\"\n" +
 	"\n" +
@@ -590,18 +795,32 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
 	"\v_request_id\"+\n" +
 	"\x13DeleteLimitResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index*q\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\xbc\x01\n" +
+	"\x14CloseCircuitsRequest\x12\x1a\n" +
+	"\ahandler\x18\x01 \x01(\tH\x00R\ahandler\x12\x16\n" +
+	"\x05queue\x18\x02 \x01(\tH\x00R\x05queue\x12\x18\n" +
+	"\x06tenant\x18\x03 \x01(\tH\x00R\x06tenant\x12\x18\n" +
+	"\x06worker\x18\x04 \x01(\tH\x00R\x06worker\x12\"\n" +
+	"\n" +
+	"request_id\x18\x05 \x01(\tH\x01R\trequestId\x88\x01\x01B\t\n" +
+	"\asubjectB\r\n" +
+	"\v_request_id\"U\n" +
+	"\x15CloseCircuitsResponse\x12\x1b\n" +
+	"\x06closed\x18\x01 \x01(\rH\x00R\x06closed\x88\x01\x01\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05indexB\t\n" +
+	"\a_closed*q\n" +
 	"\n" +
 	"LimitScope\x12\x1b\n" +
 	"\x17LIMIT_SCOPE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11LIMIT_SCOPE_QUEUE\x10\x01\x12\x16\n" +
 	"\x12LIMIT_SCOPE_TENANT\x10\x02\x12\x17\n" +
-	"\x13LIMIT_SCOPE_HANDLER\x10\x032\xfe\x01\n" +
+	"\x13LIMIT_SCOPE_HANDLER\x10\x032\xd8\x02\n" +
 	"\fLimitService\x12I\n" +
 	"\bPutLimit\x12\x1d.raftsched.v1.PutLimitRequest\x1a\x1e.raftsched.v1.PutLimitResponse\x12O\n" +
 	"\n" +
 	"ListLimits\x12\x1f.raftsched.v1.ListLimitsRequest\x1a .raftsched.v1.ListLimitsResponse\x12R\n" +
-	"\vDeleteLimit\x12 .raftsched.v1.DeleteLimitRequest\x1a!.raftsched.v1.DeleteLimitResponseB\x86\x01\n" +
+	"\vDeleteLimit\x12 .raftsched.v1.DeleteLimitRequest\x1a!.raftsched.v1.DeleteLimitResponse\x12X\n" +
+	"\rCloseCircuits\x12\".raftsched.v1.CloseCircuitsRequest\x1a#.raftsched.v1.CloseCircuitsResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"LimitProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -618,36 +837,40 @@ func file_raftsched_v1_limit_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_limit_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftsched_v1_limit_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_raftsched_v1_limit_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_raftsched_v1_limit_proto_goTypes = []any{
-	(LimitScope)(0),             // 0: raftsched.v1.LimitScope
-	(*Limit)(nil),               // 1: raftsched.v1.Limit
-	(*PutLimitRequest)(nil),     // 2: raftsched.v1.PutLimitRequest
-	(*PutLimitResponse)(nil),    // 3: raftsched.v1.PutLimitResponse
-	(*ListLimitsRequest)(nil),   // 4: raftsched.v1.ListLimitsRequest
-	(*ListLimitsResponse)(nil),  // 5: raftsched.v1.ListLimitsResponse
-	(*DeleteLimitRequest)(nil),  // 6: raftsched.v1.DeleteLimitRequest
-	(*DeleteLimitResponse)(nil), // 7: raftsched.v1.DeleteLimitResponse
-	(*ReadOptions)(nil),         // 8: raftsched.v1.ReadOptions
+	(LimitScope)(0),               // 0: raftsched.v1.LimitScope
+	(*Limit)(nil),                 // 1: raftsched.v1.Limit
+	(*PutLimitRequest)(nil),       // 2: raftsched.v1.PutLimitRequest
+	(*PutLimitResponse)(nil),      // 3: raftsched.v1.PutLimitResponse
+	(*ListLimitsRequest)(nil),     // 4: raftsched.v1.ListLimitsRequest
+	(*ListLimitsResponse)(nil),    // 5: raftsched.v1.ListLimitsResponse
+	(*DeleteLimitRequest)(nil),    // 6: raftsched.v1.DeleteLimitRequest
+	(*DeleteLimitResponse)(nil),   // 7: raftsched.v1.DeleteLimitResponse
+	(*CloseCircuitsRequest)(nil),  // 8: raftsched.v1.CloseCircuitsRequest
+	(*CloseCircuitsResponse)(nil), // 9: raftsched.v1.CloseCircuitsResponse
+	(*ReadOptions)(nil),           // 10: raftsched.v1.ReadOptions
 }
 var file_raftsched_v1_limit_proto_depIdxs = []int32{
-	0, // 0: raftsched.v1.Limit.scope:type_name -> raftsched.v1.LimitScope
-	1, // 1: raftsched.v1.PutLimitRequest.limit:type_name -> raftsched.v1.Limit
-	1, // 2: raftsched.v1.PutLimitResponse.limit:type_name -> raftsched.v1.Limit
-	8, // 3: raftsched.v1.ListLimitsRequest.read:type_name -> raftsched.v1.ReadOptions
-	1, // 4: raftsched.v1.ListLimitsResponse.limits:type_name -> raftsched.v1.Limit
-	0, // 5: raftsched.v1.DeleteLimitRequest.scope:type_name -> raftsched.v1.LimitScope
-	2, // 6: raftsched.v1.LimitService.PutLimit:input_type -> raftsched.v1.PutLimitRequest
-	4, // 7: raftsched.v1.LimitService.ListLimits:input_type -> raftsched.v1.ListLimitsRequest
-	6, // 8: raftsched.v1.LimitService.DeleteLimit:input_type -> raftsched.v1.DeleteLimitRequest
-	3, // 9: raftsched.v1.LimitService.PutLimit:output_type -> raftsched.v1.PutLimitResponse
-	5, // 10: raftsched.v1.LimitService.ListLimits:output_type -> raftsched.v1.ListLimitsResponse
-	7, // 11: raftsched.v1.LimitService.DeleteLimit:output_type -> raftsched.v1.DeleteLimitResponse
-	9, // [9:12] is the sub-list for method output_type
-	6, // [6:9] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	0,  // 0: raftsched.v1.Limit.scope:type_name -> raftsched.v1.LimitScope
+	1,  // 1: raftsched.v1.PutLimitRequest.limit:type_name -> raftsched.v1.Limit
+	1,  // 2: raftsched.v1.PutLimitResponse.limit:type_name -> raftsched.v1.Limit
+	10, // 3: raftsched.v1.ListLimitsRequest.read:type_name -> raftsched.v1.ReadOptions
+	1,  // 4: raftsched.v1.ListLimitsResponse.limits:type_name -> raftsched.v1.Limit
+	0,  // 5: raftsched.v1.DeleteLimitRequest.scope:type_name -> raftsched.v1.LimitScope
+	2,  // 6: raftsched.v1.LimitService.PutLimit:input_type -> raftsched.v1.PutLimitRequest
+	4,  // 7: raftsched.v1.LimitService.ListLimits:input_type -> raftsched.v1.ListLimitsRequest
+	6,  // 8: raftsched.v1.LimitService.DeleteLimit:input_type -> raftsched.v1.DeleteLimitRequest
+	8,  // 9: raftsched.v1.LimitService.CloseCircuits:input_type -> raftsched.v1.CloseCircuitsRequest
+	3,  // 10: raftsched.v1.LimitService.PutLimit:output_type -> raftsched.v1.PutLimitResponse
+	5,  // 11: raftsched.v1.LimitService.ListLimits:output_type -> raftsched.v1.ListLimitsResponse
+	7,  // 12: raftsched.v1.LimitService.DeleteLimit:output_type -> raftsched.v1.DeleteLimitResponse
+	9,  // 13: raftsched.v1.LimitService.CloseCircuits:output_type -> raftsched.v1.CloseCircuitsResponse
+	10, // [10:14] is the sub-list for method output_type
+	6,  // [6:10] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_limit_proto_init() }
@@ -658,13 +881,20 @@ func file_raftsched_v1_limit_proto_init() {
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_limit_proto_msgTypes[1].OneofWrappers = []any{}
 	file_raftsched_v1_limit_proto_msgTypes[5].OneofWrappers = []any{}
+	file_raftsched_v1_limit_proto_msgTypes[7].OneofWrappers = []any{
+		(*CloseCircuitsRequest_Handler)(nil),
+		(*CloseCircuitsRequest_Queue)(nil),
+		(*CloseCircuitsRequest_Tenant)(nil),
+		(*CloseCircuitsRequest_Worker)(nil),
+	}
+	file_raftsched_v1_limit_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_limit_proto_rawDesc), len(file_raftsched_v1_limit_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

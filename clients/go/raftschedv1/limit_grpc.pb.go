@@ -19,9 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	LimitService_PutLimit_FullMethodName    = "/raftsched.v1.LimitService/PutLimit"
-	LimitService_ListLimits_FullMethodName  = "/raftsched.v1.LimitService/ListLimits"
-	LimitService_DeleteLimit_FullMethodName = "/raftsched.v1.LimitService/DeleteLimit"
+	LimitService_PutLimit_FullMethodName      = "/raftsched.v1.LimitService/PutLimit"
+	LimitService_ListLimits_FullMethodName    = "/raftsched.v1.LimitService/ListLimits"
+	LimitService_DeleteLimit_FullMethodName   = "/raftsched.v1.LimitService/DeleteLimit"
+	LimitService_CloseCircuits_FullMethodName = "/raftsched.v1.LimitService/CloseCircuits"
 )
 
 // LimitServiceClient is the client API for LimitService service.
@@ -39,6 +40,9 @@ type LimitServiceClient interface {
 	ListLimits(ctx context.Context, in *ListLimitsRequest, opts ...grpc.CallOption) (*ListLimitsResponse, error)
 	// Deletes a limit. Safe to repeat.
 	DeleteLimit(ctx context.Context, in *DeleteLimitRequest, opts ...grpc.CallOption) (*DeleteLimitResponse, error)
+	// Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+	// Needs cluster level 7. Since 0.7.0.
+	CloseCircuits(ctx context.Context, in *CloseCircuitsRequest, opts ...grpc.CallOption) (*CloseCircuitsResponse, error)
 }
 
 type limitServiceClient struct {
@@ -79,6 +83,16 @@ func (c *limitServiceClient) DeleteLimit(ctx context.Context, in *DeleteLimitReq
 	return out, nil
 }
 
+func (c *limitServiceClient) CloseCircuits(ctx context.Context, in *CloseCircuitsRequest, opts ...grpc.CallOption) (*CloseCircuitsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CloseCircuitsResponse)
+	err := c.cc.Invoke(ctx, LimitService_CloseCircuits_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LimitServiceServer is the server API for LimitService service.
 // All implementations must embed UnimplementedLimitServiceServer
 // for forward compatibility.
@@ -94,6 +108,9 @@ type LimitServiceServer interface {
 	ListLimits(context.Context, *ListLimitsRequest) (*ListLimitsResponse, error)
 	// Deletes a limit. Safe to repeat.
 	DeleteLimit(context.Context, *DeleteLimitRequest) (*DeleteLimitResponse, error)
+	// Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+	// Needs cluster level 7. Since 0.7.0.
+	CloseCircuits(context.Context, *CloseCircuitsRequest) (*CloseCircuitsResponse, error)
 	mustEmbedUnimplementedLimitServiceServer()
 }
 
@@ -112,6 +129,9 @@ func (UnimplementedLimitServiceServer) ListLimits(context.Context, *ListLimitsRe
 }
 func (UnimplementedLimitServiceServer) DeleteLimit(context.Context, *DeleteLimitRequest) (*DeleteLimitResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteLimit not implemented")
+}
+func (UnimplementedLimitServiceServer) CloseCircuits(context.Context, *CloseCircuitsRequest) (*CloseCircuitsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloseCircuits not implemented")
 }
 func (UnimplementedLimitServiceServer) mustEmbedUnimplementedLimitServiceServer() {}
 func (UnimplementedLimitServiceServer) testEmbeddedByValue()                      {}
@@ -188,6 +208,24 @@ func _LimitService_DeleteLimit_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LimitService_CloseCircuits_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CloseCircuitsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LimitServiceServer).CloseCircuits(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LimitService_CloseCircuits_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LimitServiceServer).CloseCircuits(ctx, req.(*CloseCircuitsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // LimitService_ServiceDesc is the grpc.ServiceDesc for LimitService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -206,6 +244,10 @@ var LimitService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteLimit",
 			Handler:    _LimitService_DeleteLimit_Handler,
+		},
+		{
+			MethodName: "CloseCircuits",
+			Handler:    _LimitService_CloseCircuits_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

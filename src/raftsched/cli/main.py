@@ -156,6 +156,7 @@ main.add_section(
 )
 main.add_section(
     "Intervene",
+    _operator_command("End a pace, an open circuit breaker or an ejection.", "queues.circuit_commands:circuit"),
     _operator_command(
         "List, replay and discard permanently failed executions.",
         "executions.dead_letter_commands:dead_letter",

@@ -247,6 +247,7 @@ class SyncClient:
     put_limit = _blocking(Client.put_limit)
     limits = _iterating(Client.limits)
     delete_limit = _blocking(Client.delete_limit)
+    close_circuits = _blocking(Client.close_circuits)
     create_workflow = _blocking_for_many(Client.create_workflow)
     workflow = _iterating(Client.workflow)
     workflows = _iterating(Client.workflows)

@@ -51,6 +51,8 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_NO_WORKER: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_NO_HANDLER: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_WORKER_EJECTED: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_WORKER_PROBED: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_HANDLER_PACED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_WORKER_ABSENT: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
@@ -123,6 +125,8 @@ HEALTH_PROBLEM_KIND_CHANNEL: HealthProblemKind
 HEALTH_PROBLEM_KIND_NO_WORKER: HealthProblemKind
 HEALTH_PROBLEM_KIND_NO_HANDLER: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_EJECTED: HealthProblemKind
+HEALTH_PROBLEM_KIND_WORKER_PROBED: HealthProblemKind
+HEALTH_PROBLEM_KIND_HANDLER_PACED: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_ABSENT: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind

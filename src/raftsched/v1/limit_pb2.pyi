@@ -19,7 +19,7 @@ LIMIT_SCOPE_TENANT: LimitScope
 LIMIT_SCOPE_HANDLER: LimitScope
 
 class Limit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "leased", "warning", "is_default", "open_circuits")
+    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "ignore_streaks", "leased", "warning", "is_default", "open_circuits", "open_handlers")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
@@ -27,10 +27,12 @@ class Limit(_message.Message):
     BURST_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     CIRCUIT_BREAKER_FIELD_NUMBER: _ClassVar[int]
+    IGNORE_STREAKS_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     IS_DEFAULT_FIELD_NUMBER: _ClassVar[int]
     OPEN_CIRCUITS_FIELD_NUMBER: _ClassVar[int]
+    OPEN_HANDLERS_FIELD_NUMBER: _ClassVar[int]
     scope: LimitScope
     name: str
     concurrency: int
@@ -38,11 +40,13 @@ class Limit(_message.Message):
     burst: int
     weight: int
     circuit_breaker: bool
+    ignore_streaks: bool
     leased: int
     warning: str
     is_default: bool
     open_circuits: int
-    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ..., open_circuits: _Optional[int] = ...) -> None: ...
+    open_handlers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., ignore_streaks: bool = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ..., open_circuits: _Optional[int] = ..., open_handlers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PutLimitRequest(_message.Message):
     __slots__ = ("limit", "request_id")
@@ -95,3 +99,25 @@ class DeleteLimitResponse(_message.Message):
     INDEX_FIELD_NUMBER: _ClassVar[int]
     index: int
     def __init__(self, index: _Optional[int] = ...) -> None: ...
+
+class CloseCircuitsRequest(_message.Message):
+    __slots__ = ("handler", "queue", "tenant", "worker", "request_id")
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    handler: str
+    queue: str
+    tenant: str
+    worker: str
+    request_id: str
+    def __init__(self, handler: _Optional[str] = ..., queue: _Optional[str] = ..., tenant: _Optional[str] = ..., worker: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class CloseCircuitsResponse(_message.Message):
+    __slots__ = ("closed", "index")
+    CLOSED_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    closed: int
+    index: int
+    def __init__(self, closed: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...

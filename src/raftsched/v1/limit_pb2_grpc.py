@@ -52,6 +52,11 @@ class LimitServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_limit__pb2.DeleteLimitRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_limit__pb2.DeleteLimitResponse.FromString,
                 _registered_method=True)
+        self.CloseCircuits = channel.unary_unary(
+                '/raftsched.v1.LimitService/CloseCircuits',
+                request_serializer=raftsched_dot_v1_dot_limit__pb2.CloseCircuitsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_limit__pb2.CloseCircuitsResponse.FromString,
+                _registered_method=True)
 
 
 class LimitServiceServicer(object):
@@ -82,6 +87,14 @@ class LimitServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CloseCircuits(self, request, context):
+        """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+        Needs cluster level 7. Since 0.7.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_LimitServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -99,6 +112,11 @@ def add_LimitServiceServicer_to_server(servicer, server):
                     servicer.DeleteLimit,
                     request_deserializer=raftsched_dot_v1_dot_limit__pb2.DeleteLimitRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_limit__pb2.DeleteLimitResponse.SerializeToString,
+            ),
+            'CloseCircuits': grpc.unary_unary_rpc_method_handler(
+                    servicer.CloseCircuits,
+                    request_deserializer=raftsched_dot_v1_dot_limit__pb2.CloseCircuitsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_limit__pb2.CloseCircuitsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -185,6 +203,33 @@ class LimitService(object):
             '/raftsched.v1.LimitService/DeleteLimit',
             raftsched_dot_v1_dot_limit__pb2.DeleteLimitRequest.SerializeToString,
             raftsched_dot_v1_dot_limit__pb2.DeleteLimitResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CloseCircuits(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.LimitService/CloseCircuits',
+            raftsched_dot_v1_dot_limit__pb2.CloseCircuitsRequest.SerializeToString,
+            raftsched_dot_v1_dot_limit__pb2.CloseCircuitsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,6 +44,10 @@ class LimitServiceStub:
     """Lists limits by scope and name, each with its current number of leases."""
     DeleteLimit: _grpc.UnaryUnaryMultiCallable[_limit_pb2.DeleteLimitRequest, _limit_pb2.DeleteLimitResponse]
     """Deletes a limit. Safe to repeat."""
+    CloseCircuits: _grpc.UnaryUnaryMultiCallable[_limit_pb2.CloseCircuitsRequest, _limit_pb2.CloseCircuitsResponse]
+    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+    Needs cluster level 7. Since 0.7.0.
+    """
 
 @_typing.type_check_only
 class LimitServiceAsyncStub(LimitServiceStub):
@@ -61,6 +65,10 @@ class LimitServiceAsyncStub(LimitServiceStub):
     """Lists limits by scope and name, each with its current number of leases."""
     DeleteLimit: _aio.UnaryUnaryMultiCallable[_limit_pb2.DeleteLimitRequest, _limit_pb2.DeleteLimitResponse]  # type: ignore[assignment]
     """Deletes a limit. Safe to repeat."""
+    CloseCircuits: _aio.UnaryUnaryMultiCallable[_limit_pb2.CloseCircuitsRequest, _limit_pb2.CloseCircuitsResponse]  # type: ignore[assignment]
+    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+    Needs cluster level 7. Since 0.7.0.
+    """
 
 class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
@@ -93,5 +101,15 @@ class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_limit_pb2.DeleteLimitResponse, _abc.Awaitable[_limit_pb2.DeleteLimitResponse]]:
         """Deletes a limit. Safe to repeat."""
+
+    @_abc_1.abstractmethod
+    def CloseCircuits(
+        self,
+        request: _limit_pb2.CloseCircuitsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_limit_pb2.CloseCircuitsResponse, _abc.Awaitable[_limit_pb2.CloseCircuitsResponse]]:
+        """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
+        Needs cluster level 7. Since 0.7.0.
+        """
 
 def add_LimitServiceServicer_to_server(servicer: LimitServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -62,9 +62,10 @@ def test_each_open_circuit_breaker_has_an_alarm_until_a_probe_succeeds(node: Nod
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="*", circuit_breaker=True))
     session = node.open_session()
     for handler in "ab":
-        leased = node.run(session, 10, handler=handler)
+        leased = node.run(session, 26, handler=handler)
         node.fail(leased.token, leased.executions)
     assert watch_for(node, LEADER, 1) == ["1 CIRCUIT_OPEN ", "2 CIRCUIT_OPEN "]
+    node.advance(60_000)
     node.fire()
     probes = node.lease(session)
     node.ack(probes.token, probes.executions)

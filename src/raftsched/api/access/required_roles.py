@@ -115,7 +115,11 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         replace(_VIEW_CLUSTER, own_queue=True): "GetQueue",
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
     },
-    "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
+    "Limit": {
+        _VIEW_CLUSTER: "ListLimits",
+        Rule((ROLE_OPERATOR,), runs=True, cluster=True): "CloseCircuits",
+        _ADMINISTER: "PutLimit DeleteLimit",
+    },
     "Dedup": {
         replace(_CHANGE_KEYS, hosts=True): "Claim BulkChangeKeys",
         _CHANGE_KEYS: "Complete",

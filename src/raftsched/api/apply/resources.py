@@ -258,6 +258,8 @@ def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
 def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
     if put.circuit_breaker:
         levels.require(levels.CIRCUITS, level_of(ctx.view), field="circuit_breaker")
+    if put.ignore_streaks:
+        levels.require(levels.STREAKS, level_of(ctx.view), field="ignore_streaks")
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
     stored = ctx.view.get(ctx.view.tables.limits, keys.limit(put.scope, put.name))
     if stored is None:
@@ -281,7 +283,8 @@ def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
         burst=burst_of(limit.rate, limit.burst),
         weight=limit.weight or 1,
     )
-    return dict(differences.texts(message), circuit_breaker="true" if limit.circuit_breaker else "false")
+    flags = {name: "true" if getattr(limit, name) else "false" for name in ("circuit_breaker", "ignore_streaks")}
+    return dict(differences.texts(message), **flags)
 
 
 def plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:

@@ -113,6 +113,11 @@ def _limit(limit: command_pb2.PutLimit | command_pb2.DeleteLimit, _store: Store)
     return AuditRecord(name=limit.name, changes=[*given, *fields_of(limit, "scope", "name", "rate")])
 
 
+def _circuits(close: command_pb2.CloseCircuits, _store: Store) -> AuditRecord:
+    scope = close.WhichOneof("subject") or "handler"
+    return AuditRecord(name=getattr(close, scope), changes=arguments(scope=scope.upper()))
+
+
 def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, _store: Store) -> AuditRecord:
     key = change.workflow
     record = AuditRecord(namespace=key.namespace, name=key.name, changes=arguments(note=getattr(change, "note", "")))
@@ -218,6 +223,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "test_alert_channel": ("alert_channel.test", _record_fields(name="name")),
     "put_limit": ("limit.put", _limit),
     "delete_limit": ("limit.delete", _limit),
+    "close_circuits": ("circuit.close", _circuits),
     "put_grant": ("grant.create", _grant),
     "revoke_grant": ("grant.revoke", _record_fields(name="name")),
     "set_access_mode": ("access.set", _access_mode),

@@ -1,40 +1,64 @@
-"""Explains that work waits because of failures: behind an open circuit breaker, or at its handler's pace."""
+"""Explains that work waits for an open circuit: behind a circuit breaker, or because its handler is paced."""
 
 from collections.abc import Iterator
 
-from raftsched.api.explain.context import ExplainContext, make_explanation
+from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation, reason_of
+from raftsched.model import levels
 from raftsched.model.phrases import rough_duration
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.queries.circuits import ScopeNames
 from raftsched.state.scheduler.circuits import OpenCircuit
 from raftsched.state.scheduler.limits import lane_slots
+from raftsched.store.environment import View, level_of
 from raftsched.v1.explain_pb2 import Explanation
 
+FIX_FAILURES = "fix the cause of the failures"
+# Under these, not even a probe starts, so closing a circuit would not help.
+_STOPS = {"QUEUE_PAUSED", "NO_WORKER", "NO_HANDLER", "WORKERS_DRAINING"}
+_WAITS_FOR_SLOT = {"WORKERS_BUSY", "HIGHER_PRIORITY_FIRST", "FIRE_BACKLOG"}
 
-def strictest_circuit(ctx: ExplainContext, profile: Profile) -> tuple[str, OpenCircuit] | None:
-    """Returns the open circuit that slows the profile's executions most, with words for what it covers."""
+
+def circuits_first(found: list[Explanation]) -> list[Explanation]:
+    """Moves open circuits to the front, behind only _STOPS. An ejection moves only if work waits for a slot."""
+    reasons = set(map(reason_of, found))
+    circuits = reasons & {"CIRCUIT_OPEN", "HANDLER_PACED"}
+    ejections = reasons & {"WORKER_EJECTED"} if reasons & _WAITS_FOR_SLOT else set()
+    if not (circuits or ejections):
+        return found
+    return sorted(found, key=lambda one: [reason_of(one) not in group for group in (_STOPS, circuits, ejections)])
+
+
+def closing_advice(view: View, remedy: str, scope: str, name: str) -> tuple[str, str]:
+    """Returns the next step for an open circuit, which begins with `remedy`, and its command."""
+    if level_of(view) < levels.STREAKS:
+        return f"{remedy}; successes then close the circuit", "failures"
+    return f"{remedy}; one success closes the circuit, or close it now", command_with_name(
+        f"circuit close {scope}", name
+    )
+
+
+def describe_pace(view: View, names: ScopeNames) -> str:
+    effect = "fewer of them start" if level_of(view) < levels.STREAKS else "only probes start"
+    return f"the {names.describe()} is paced: its attempts keep failing, so {effect}"
+
+
+def strictest_circuit(ctx: ExplainContext, profile: Profile) -> OpenCircuit | None:
+    """Returns the open circuit that slows the profile's executions most."""
     slots = lane_slots(profile.queue, profile.tenant, profile.handler, profile.namespace)
     found = ctx.machine.queues.limits.circuits.described(slots).values()
-    if (circuit := max(found, key=lambda one: one.is_breaker, default=None)) is None:
-        return None
-    settings, scope = profile.message, circuit.scope
-    of_tenant = f" for the tenant {settings.tenant}" if scope.tenant and settings.tenant else ""
-    if scope.handler:
-        return f"handler {settings.handler}{of_tenant}", circuit
-    return f"queue {settings.queue}" if scope.queue else f"tenant {settings.tenant}", circuit
+    return max(found, key=lambda one: one.is_breaker, default=None)
 
 
 def explain_circuit(ctx: ExplainContext, profile: Profile, subject: str) -> Iterator[Explanation]:
-    if (found := strictest_circuit(ctx, profile)) is None:
+    if (circuit := strictest_circuit(ctx, profile)) is None:
         return
-    owner, circuit = found
+    names = ScopeNames.read(ctx.view, circuit.scope)
+    advice = closing_advice(ctx.view, FIX_FAILURES, *names.owner)
     if circuit.is_breaker:
         summary = (
-            f"{subject} because the circuit breaker of the {owner} has been open for"
-            f" {rough_duration(max(0, ctx.now_ms - circuit.opened_ms))}: nearly all attempts fail"
+            f"{subject} because the circuit breaker of the {names.describe()} has been open for"
+            f" {rough_duration(max(0, ctx.now_ms - circuit.opened_ms))}: its attempts keep failing"
         )
-        remedy = "fix the cause of the failures; successful probes close the breaker"
-        yield make_explanation("CIRCUIT_OPEN", summary, remedy, "cluster status")
+        yield make_explanation("CIRCUIT_OPEN", summary, *advice)
     else:
-        summary = f"{subject} because the attempts of the {owner} keep failing, so it is paced, and gets only probes"
-        remedy = "fix the cause of the failures; a success ends the pace"
-        yield make_explanation("HANDLER_PACED", summary, remedy, "cluster status")
+        yield make_explanation("HANDLER_PACED", f"{subject} because {describe_pace(ctx.view, names)}", *advice)

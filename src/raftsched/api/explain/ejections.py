@@ -1,42 +1,46 @@
 """Names the ejected workers that have failed an execution, or whose slots a queue lacks, for `raftsched why`."""
 
-from collections.abc import Iterable
-from itertools import islice
-
-from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation
+from raftsched.api.explain.circuits import closing_advice
+from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.ejections import EjectedWorker, ejected_workers
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.queries.ejections import EjectedWorker, by_proof, ejected_workers, narrowed
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
-from raftsched.store.queues.circuit_rows import HandlerPool
+from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import Explanation
 
-REMEDY = "read that worker's log, then repair or restart it"
 _MAX_WORKERS = 3
 
 
+def ejection_advice(view: View, worker: EjectedWorker) -> tuple[str, str]:
+    """Returns the next step and its command. Only a worker that is proven broken is blamed."""
+    remedy = "read that worker's log, then repair or restart it" if worker.is_proven else "read the jobs' errors"
+    return closing_advice(view, remedy, "worker", worker.name)
+
+
 def ejections_of_queue(ctx: ExplainContext, queue: str) -> list[Explanation]:
-    workers = (
-        worker._replace(ejections=own)
-        for worker in ejected_workers(ctx.view)
-        if (own := {pool: one for pool, one in worker.ejections.items() if pool.queue == queue})
-    )
-    return _explanations(workers, queue)
+    return _explanations(ctx, narrowed(ejected_workers(ctx.view), lambda pool, _: pool.queue == queue))
+
+
+def ejections_of_profile(ctx: ExplainContext, profile: Profile) -> list[Explanation]:
+    return _explanations(ctx, _ejected_for(ctx, profile))
 
 
 def ejections_of_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Explanation]:
-    settings = ctx.profile(record.row.profile).message
-    pool = HandlerPool(settings.queue, settings.handler)
-    workers = [
-        worker._replace(ejections={pool: worker.ejections[pool]})
-        for worker in ejected_workers(ctx.view)
-        if pool in worker.ejections and ctx.machine.handlers_of(worker.session).serves(settings.namespace)
-    ]
+    workers = _ejected_for(ctx, ctx.profile(record.row.profile))
     if workers and record.row.status != ExecutionState.PENDING:
         failed_on = {attempt.worker for attempt in attempts_of(ctx.view, record) if attempt.error}
         workers = [worker for worker in workers if worker.name in failed_on]
-    return _explanations(workers, pool.queue)
+    return _explanations(ctx, workers)
 
 
-def _explanations(workers: Iterable[EjectedWorker], queue: str) -> list[Explanation]:
-    show = command_with_name("queue workers", queue)
-    return [make_explanation("WORKER_EJECTED", one.describe(), REMEDY, show) for one in islice(workers, _MAX_WORKERS)]
+def _ejected_for(ctx: ExplainContext, profile: Profile) -> list[EjectedWorker]:
+    settings = profile.message
+    workers = narrowed(ejected_workers(ctx.view), lambda pool, _: pool == (settings.queue, settings.handler))
+    return [one for one in workers if ctx.machine.handlers_of(one.session).serves(settings.namespace)]
+
+
+def _explanations(ctx: ExplainContext, workers: list[EjectedWorker]) -> list[Explanation]:
+    proven, unproven = by_proof(workers)
+    shown = (proven + unproven)[:_MAX_WORKERS]
+    return [make_explanation("WORKER_EJECTED", one.describe(), *ejection_advice(ctx.view, one)) for one in shown]

@@ -3,6 +3,7 @@
 A waiting execution gets the causes of its wait, from `obstacles.py`. A finished execution gets its outcome.
 """
 
+from raftsched.api.explain.circuits import circuits_first
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.ejections import ejections_of_execution
 from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_deferred
@@ -60,7 +61,7 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = [make_explanation("SUCCEEDED", f"{subject} succeeded on {ctx.at(row.ended_ms)}")]
         case _:
             found = [_cancelled(ctx, record, settings, subject)]
-    found += explain_journal(ctx, record, subject) + ejections_of_execution(ctx, record)
+    found = circuits_first(found + explain_journal(ctx, record, subject) + ejections_of_execution(ctx, record))
     for explanation in found:
         explanation.job_id, explanation.execution_id, explanation.queue = row.job, record.id, settings.queue
     return found

@@ -7,7 +7,9 @@ that failed or was skipped. `periods.py` handles questions about a particular da
 from itertools import islice
 
 from raftsched.api.explain.backfills import explain_backfill
+from raftsched.api.explain.circuits import circuits_first
 from raftsched.api.explain.context import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
+from raftsched.api.explain.ejections import ejections_of_profile
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_job_ahead
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
@@ -212,7 +214,8 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
         summary = f"{name} has been due for {rough_duration(ctx.now_ms - due_ms)}, and waits to be fired"
         remedy = "add workers if this persists: jobs fire oldest first, as fast as workers take them"
         blocked = obstacles(ctx, ctx.profile(job.row.profile), f"{name} is due, and waits", job.row.payload_bytes)
-        return [*blocked, make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")]
+        backlog = make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")
+        return circuits_first([*blocked, backlog, *ejections_of_profile(ctx, ctx.profile(job.row.profile))])
     delayed = f"its run of {ctx.at(tick_ms)} until {ctx.ahead(due_ms)}"
     if paced_ms:
         summary = f"{name} is catching up step by step, which delays {delayed}"

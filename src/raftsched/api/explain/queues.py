@@ -5,6 +5,7 @@ blocks the whole queue, the explanation samples the oldest execution of each lan
 executions that have the same priority, tenant, handler and concurrency key.
 """
 
+from raftsched.api.explain.circuits import circuits_first, strictest_circuit
 from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of
 from raftsched.api.explain.ejections import ejections_of_queue
 from raftsched.api.explain.executions import explain_execution
@@ -24,7 +25,7 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
     if not ctx.machine.queues.exists(ctx.view, name):
         raise QueueNotFound(field="queue", queue=name)
     found = [one for one in _explain_backlog(ctx, name) if reason_of(one) != "WORKER_EJECTED"]
-    return found + ejections_of_queue(ctx, name)
+    return circuits_first(found + ejections_of_queue(ctx, name))
 
 
 def _explain_backlog(ctx: ExplainContext, name: str) -> list[Explanation]:
@@ -58,11 +59,12 @@ def _explain_backlog(ctx: ExplainContext, name: str) -> list[Explanation]:
 
 
 def _examples(ctx: ExplainContext, name: str) -> list[ExecutionRecord]:
-    """Returns the oldest execution for each distinct combination of obstacles, oldest first."""
+    """Returns the oldest execution for each distinct combination of obstacles: open circuits, then by age."""
     queue = int.from_bytes(ctx.view.get(ctx.view.tables.interned, keys.interned(keys.QUEUE, name)) or b"")
     heads = [head for suspected in range(HIGHEST + 1) for head in lane_heads(ctx, queue, suspected)]
     examples: dict[tuple[bool, ...], ExecutionRecord] = {}
     for head in sorted(heads, key=lambda head: head.id):
         kinds = is_suspect(head.row.suspicion), *obstacle_kinds(ctx, ctx.profile(head.row.profile))
         examples.setdefault(kinds, head)
-    return list(examples.values())[:_MAX_EXAMPLES]
+    ranked = sorted(examples.values(), key=lambda head: not strictest_circuit(ctx, ctx.profile(head.row.profile)))
+    return ranked[:_MAX_EXAMPLES]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import add_failure_groups, dead_letter_problems, failing_problems
 from raftsched.api.health.nodes import node_problems
+from raftsched.api.health.paces import pace_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
@@ -111,6 +112,7 @@ class HealthChecker:
                 *alerting.channel_problems(view),
                 *absence_problems(view, machine),
                 *worker_problems(view, ejected),
+                *pace_problems(view, machine),
                 *failing_problems(view, failing),
                 *unserved,
                 *unregistered,

@@ -1,14 +1,14 @@
 """Finds the health problems about absent and ejected workers, and the failures that ejected workers explain."""
 
 from collections.abc import Sequence
+from functools import partial
 
-from raftsched.api.explain.context import command_with_name
-from raftsched.api.explain.ejections import REMEDY
+from raftsched.api.explain.ejections import ejection_advice
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.phrases import counted, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.queries.cluster import WorkerRecord, get_worker
-from raftsched.state.queries.ejections import EjectedWorker
+from raftsched.state.queries.ejections import EjectedWorker, by_proof
 from raftsched.state.queries.failing import Failing, FailingJob
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import rows
@@ -36,8 +36,12 @@ def _describe_absent(worker: WorkerRecord) -> HealthProblem:
     )
 
 
-def worker_problems(view: View, ejected: Sequence[EjectedWorker]) -> list[HealthProblem]:
-    return first_few(ejected, lambda worker: _describe(view, worker), "ejected workers", "queue workers")
+def worker_problems(view: View, ejected: list[EjectedWorker]) -> list[HealthProblem]:
+    describe, (proven, unproven) = partial(_describe, view), by_proof(ejected)
+    return [
+        *first_few(proven, describe, "broken workers", "queue workers"),
+        *first_few(unproven, describe, "workers that get only probes", "queue workers"),
+    ]
 
 
 def without_workers_faults(view: View, failing: Failing, ejected: Sequence[EjectedWorker]) -> Failing:
@@ -56,15 +60,16 @@ def without_workers_faults(view: View, failing: Failing, ejected: Sequence[Eject
 def _describe(view: View, worker: EjectedWorker) -> HealthProblem:
     pool, first = min(worker.ejections.items(), key=lambda item: item[1].opened_ms)
     attempts = shared_attempts.newest_first(view, first.execution)
+    next_step, command = ejection_advice(view, worker)
     return problem(
-        "WORKER_EJECTED",
+        "WORKER_EJECTED" if worker.is_proven else "WORKER_PROBED",
         sentence(worker.describe()),
-        sentence(REMEDY),
-        command_with_name("queue workers", pool.queue),
+        sentence(next_step),
+        command,
         since_ms=first.opened_ms,
-        severe=worker.is_confirmed,
+        severe=worker.is_proven,
         queue=pool.queue,
         handler=pool.handler,
-        worker=worker.name,
+        worker=worker.name if worker.is_proven else "",
         error=next((one.error for one in attempts if one.worker == worker.name), ""),
     )

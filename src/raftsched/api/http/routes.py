@@ -96,6 +96,7 @@ ROUTES = (
     Route("GET", "/api/limits", "Limit.ListLimits"),
     Route("PUT", "/api/limits/{scope=limit.scope}/{name=limit.name}", "Limit.PutLimit"),
     Route("DELETE", "/api/limits/{scope}/{name}", "Limit.DeleteLimit"),
+    Route("POST", "/api/circuits:close", "Limit.CloseCircuits"),
     Route("POST", "/api/jobs:ensure", "Apply.EnsureJob"),
     Route("POST", "/api/workflows:ensure", "Apply.EnsureWorkflow"),
     Route("POST", "/api/calendars:ensure", "Apply.EnsureCalendar"),

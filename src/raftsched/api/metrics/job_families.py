@@ -16,7 +16,7 @@ from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.queries import cluster, stored_counts
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.queries.circuits import tripped_circuits
-from raftsched.state.queries.ejections import ejected_workers
+from raftsched.state.queries.ejections import by_proof, ejected_workers
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
@@ -111,8 +111,8 @@ def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
 
 def circuits(view: View, live: Limits) -> Iterator[Metric]:
     for name, is_open, text in (
-        ("circuits_open", True, "Open circuit breakers. A handler has one for each tenant, and one for all tenants."),
-        ("circuits_paced", False, "Circuits whose handler is paced, because most of its attempts fail."),
+        ("circuits_open", True, "Open circuit breakers. Each namespace, and each tenant of a handler, has its own."),
+        ("circuits_paced", False, "Circuits whose handler is paced, because its attempts keep failing."),
     ):
         found = tripped_circuits(view, live, is_open=is_open)
         yield gauges(name, text, ["kind", "name"], {(one.scope, one.name): one.circuits for one in found})
@@ -121,9 +121,9 @@ def circuits(view: View, live: Limits) -> Iterator[Metric]:
 def workers(view: View) -> Iterator[Metric]:
     yield gauges(
         "worker_ejected",
-        "1 for a worker that gets only probes, because it fails jobs that other workers do not fail.",
+        "1 for an ejected worker that is proven broken: it keeps failing while other workers succeed.",
         ["worker"],
-        {(one.name,): 1 for one in ejected_workers(view)[:MAX_WORKERS]},
+        {(one.name,): 1 for one in by_proof(ejected_workers(view))[0][:MAX_WORKERS]},
     )
 
 

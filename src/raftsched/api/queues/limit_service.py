@@ -1,9 +1,11 @@
-"""LimitService: creates, lists and deletes limits.
+"""LimitService: creates, lists and deletes limits, and closes circuits.
 
 A limit caps the concurrency or the rate at which the executions of one queue, tenant or handler are leased. A tenant's
 limit can also set its weight in the fair shares of tenants. The state machine enforces the limits.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import cast
 
 from raftsched.api.calls.grpc_types import RpcContext
@@ -22,14 +24,21 @@ from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.queries.circuits import open_handlers
 from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
-from raftsched.state.results import LimitStored
+from raftsched.state.results import CircuitsClosed, LimitStored
 from raftsched.state.scheduler.limits import ALL_HANDLERS_KEY, DEFAULT_KEY
 from raftsched.store import keys
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT
+_SUBJECT_CHECKS: dict[str, Callable[..., None]] = {
+    "handler": validate.check_handler,
+    "queue": validate.check_queue,
+    "tenant": partial(validate.check_text, max_length=limits.TENANT_MAX_LENGTH),
+    "worker": partial(validate.check_text, max_length=limits.WORKER_NAME_MAX_LENGTH),
+}
 
 
 class LimitService(limit_pb2_grpc.LimitServiceServicer):
@@ -38,27 +47,40 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
 
-    def _messages(self, *records: LimitRecord) -> list[limit_pb2.Limit]:
-        open_circuits = self._gate.core.machine.queues.limits.open_circuits()
-        return [_message(one, open_circuits[keys.limit(one.scope, one.name)]) for one in records]
+    def _messages(self, view: View, *records: LimitRecord) -> list[limit_pb2.Limit]:
+        live = self._gate.core.machine.queues.limits
+        open_circuits, found = live.open_circuits(), []
+        for record in records:
+            key, has_breaker = keys.limit(record.scope, record.name), record.row.circuit_breaker
+            found.append(_message(record, open_circuits[key] if has_breaker else 0))
+            if has_breaker and key == ALL_HANDLERS_KEY:
+                found[-1].open_handlers.extend(open_handlers(view, live))
+        return found
 
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         command = put_command(request.limit)
         if command.circuit_breaker:
             await require_level(levels.CIRCUITS, self._gate, context, "limit.circuit_breaker")
+        if command.ignore_streaks:
+            await require_level(levels.STREAKS, self._gate, context, "limit.ignore_streaks")
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
-            return limit_pb2.PutLimitResponse(limit=self._messages(record)[0], index=self._gate.response_index)
+            with self._gate.core.store.read() as view:
+                return limit_pb2.PutLimitResponse(
+                    limit=self._messages(view, record)[0], index=self._gate.response_index
+                )
 
-        def read_view(view: View) -> LimitRecord | None:
-            return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
+        def read_view(view: View) -> limit_pb2.Limit:
+            now = get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
+            return (
+                self._messages(view, now)[0] if now else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
+            )
 
-        now = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
         # This is a retry of a request that was already applied, so return the limit as it is now. If it has been
         # deleted since, return only its scope and name.
-        limit = self._messages(now)[0] if now else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
+        limit = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
 
     async def ListLimits(
@@ -71,7 +93,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
                 view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
             )
             return limit_pb2.ListLimitsResponse(
-                limits=self._messages(*page.items),
+                limits=self._messages(view, *page.items),
                 next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
                 index=view.state().applied_index,
             )
@@ -86,6 +108,22 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         delete = command_pb2.Command(delete_limit=command, once=once(request, "limit", request.scope, request.name))
         await self._gate.submit(delete, context)
         return limit_pb2.DeleteLimitResponse(index=self._gate.response_index)
+
+    async def CloseCircuits(
+        self, request: limit_pb2.CloseCircuitsRequest, context: RpcContext
+    ) -> limit_pb2.CloseCircuitsResponse:
+        field = request.WhichOneof("subject")
+        if field is None or not (name := getattr(request, field)):
+            raise InvalidField("give the name of a handler, a queue, a tenant or a worker", field=field or "handler")
+        if field == "handler" and name == limits.ALL_HANDLERS:
+            raise InvalidField("* has no circuit of its own; name one handler", field=field)
+        _SUBJECT_CHECKS[field](name, field=field)
+        await require_level(levels.STREAKS, self._gate, context, field)
+        close = command_pb2.CloseCircuits(**{str(field): name})
+        command = command_pb2.Command(close_circuits=close, once=once(request, "circuit", field, name))
+        result = await self._gate.submit(command, context)
+        closed = result.count if isinstance(result, CircuitsClosed) else None
+        return limit_pb2.CloseCircuitsResponse(closed=closed, index=self._gate.response_index)
 
 
 def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
@@ -106,14 +144,16 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         raise InvalidField("only tenants are served by weight; leave it unset", field="limit.weight")
     key = keys.limit(limit.scope, limit.name)
     if key == ALL_HANDLERS_KEY and (limit.concurrency or limit.rate_per_s):
-        raise InvalidField("the handler * takes only circuit_breaker; name one handler", field="limit.name")
+        message = "the handler * takes only circuit_breaker or ignore_streaks; name one handler"
+        raise InvalidField(message, field="limit.name")
+    if limit.ignore_streaks and (limit.circuit_breaker or limit.scope != limit_pb2.LIMIT_SCOPE_HANDLER):
+        raise InvalidField("only for a handler, and not together with circuit_breaker", field="limit.ignore_streaks")
     if key == DEFAULT_KEY and limit.circuit_breaker:
         message = "not for the tenant *; set it for the handler *, whose breakers open for each tenant separately"
         raise InvalidField(message, field="limit.circuit_breaker")
-    if not (limit.concurrency or limit.rate_per_s or limit.weight or limit.circuit_breaker):
-        raise InvalidField(
-            "limits nothing; set concurrency, rate_per_s, circuit_breaker, or a tenant's weight", field="limit"
-        )
+    if not (limit.concurrency or limit.rate_per_s or limit.weight or limit.circuit_breaker or limit.ignore_streaks):
+        options = "concurrency, rate_per_s, circuit_breaker, a handler's ignore_streaks or a tenant's weight"
+        raise InvalidField(f"limits nothing; set {options}, or delete the limit", field="limit")
     return command_pb2.PutLimit(
         scope=limit.scope,
         name=limit.name,
@@ -122,6 +162,7 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         burst=limit.burst,
         weight=limit.weight,
         circuit_breaker=limit.circuit_breaker,
+        ignore_streaks=limit.ignore_streaks,
     )
 
 
@@ -152,6 +193,7 @@ def _message(record: LimitRecord, open_circuits: int) -> limit_pb2.Limit:
         warning=record.warning,
         is_default=row.is_default,
         circuit_breaker=row.circuit_breaker,
+        ignore_streaks=row.ignore_streaks,
         open_circuits=open_circuits,
     )
 

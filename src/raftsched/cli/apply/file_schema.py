@@ -251,7 +251,7 @@ _LIMIT = {
     "circuit_breaker": BOOLEAN,
 }
 _WEIGHT = or_zero(whole_number(1, limits.WEIGHT_MAX), "the default weight of 1")
-_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": _WEIGHT}}
+_SCOPES = {"queue": _LIMIT, "handler": {**_LIMIT, "ignore_streaks": BOOLEAN}, "tenant": {**_LIMIT, "weight": _WEIGHT}}
 FILE = table(
     {
         "$schema": TEXT,

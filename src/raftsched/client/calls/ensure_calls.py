@@ -208,7 +208,8 @@ def _workflow_message(spec: WorkflowSpec, namespace: str) -> apply_pb2.WorkflowD
 
 
 def _limit_message(spec: LimitSpec) -> limit_pb2.Limit:
-    limit, names = limit_pb2.Limit(), ("name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker")
+    limit = limit_pb2.Limit()
+    names = ("name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "ignore_streaks")
     convert.fill_limit(limit, spec.scope, {name: getattr(spec, name) for name in names})
     return limit
 

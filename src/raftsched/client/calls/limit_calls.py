@@ -1,8 +1,9 @@
-"""Client methods for concurrency limits, rate limits and tenant weights."""
+"""Client methods for concurrency limits, rate limits, tenant weights and circuits."""
 
 from collections.abc import AsyncIterator
 
 from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
 from raftsched.client.types.values import Limit, LimitScope
@@ -22,6 +23,7 @@ class LimitCalls(ClientPart):
         burst: int = 0,
         weight: int = 0,
         circuit_breaker: bool = False,
+        ignore_streaks: bool = False,
         request_id: str | None = None,
     ) -> Limit:
         """Creates or replaces a cluster-wide limit, which applies from the next lease on. Safe to repeat.
@@ -37,8 +39,10 @@ class LimitCalls(ClientPart):
                 1.
             weight: For a tenant, the size of its share of the slot time in relation to those of other tenants,
                 1 to 100. Default: 1.
-            circuit_breaker: Whether executions wait, with their attempts unspent, while nearly all attempts fail. The
-                handler "*" sets this for every handler.
+            circuit_breaker: Whether executions wait, with their attempts unspent, once many different jobs have failed
+                in a row. The handler "*" sets this for every handler.
+            ignore_streaks: For a handler without a circuit breaker: whether failures never pace it, and eject none of
+                its workers. The handler "*" sets this for every handler. Needs cluster level 7.
         """
         request = build(limit_pb2.PutLimitRequest, request_id=self._request_id(request_id))
         request.limit.SetInParent()
@@ -52,6 +56,7 @@ class LimitCalls(ClientPart):
                 "burst": burst,
                 "weight": weight,
                 "circuit_breaker": circuit_breaker,
+                "ignore_streaks": ignore_streaks,
             },
         )
         response = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
@@ -68,3 +73,18 @@ class LimitCalls(ClientPart):
         request = build(limit_pb2.DeleteLimitRequest, request_id=self._request_id(request_id))
         convert.fill_limit(request, scope, {"name": name})
         await self._mutate(lambda stubs: stubs.limits.DeleteLimit, request)
+
+    async def close_circuits(
+        self, *, handler: str = "", queue: str = "", tenant: str = "", worker: str = "", request_id: str | None = None
+    ) -> int | None:
+        """Ends the paces, open circuit breakers and ejections of one handler, queue, tenant or worker.
+
+        It applies to all namespaces, and needs cluster level 7. A new streak of failures opens a circuit again.
+        Returns how many circuits were open, or None if an earlier try of this request has closed them.
+        """
+        names = {"handler": handler, "queue": queue, "tenant": tenant, "worker": worker}
+        if len(given := {field: name for field, name in names.items() if name}) != 1:
+            raise InvalidField("give exactly one of handler, queue, tenant and worker", field=min(given or names))
+        request = build(limit_pb2.CloseCircuitsRequest, request_id=self._request_id(request_id), **given)
+        response = await self._mutate(lambda stubs: stubs.limits.CloseCircuits, request)
+        return response.closed if response.HasField("closed") else None

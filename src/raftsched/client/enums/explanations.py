@@ -16,7 +16,7 @@ class ExplainReason(StrEnum):
     * NO_HANDLER: Workers serve the queue, but none has the handler.
     * WORKERS_DRAINING: All suitable workers are shutting down.
     * LIMIT_FULL: The concurrency limit of a queue, tenant or handler is reached.
-    * HANDLER_PACED: Most attempts of the handler fail, so it starts no faster than while they succeeded. Since 0.6.0.
+    * HANDLER_PACED: The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
     * CIRCUIT_OPEN: The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
     * SUSPECTED: Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
     * WORKERS_BUSY: The queue's workers are busy with other executions; there is no other obstacle.
@@ -33,8 +33,7 @@ class ExplainReason(StrEnum):
     * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
     * SIGNAL_TOO_LATE: Only in `also`: a signal came after its wait had timed out, and the handler had gone on without
       it. Since 0.5.0.
-    * WORKER_EJECTED: Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since
-      0.6.0.
+    * WORKER_EJECTED: A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
     * WORKER_ABSENT: A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since
       0.6.0.
     * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one

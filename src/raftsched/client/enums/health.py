@@ -24,7 +24,10 @@ class HealthProblemKind(StrEnum):
     * CHANNEL: The latest attempt to deliver a message to an alert channel failed.
     * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
     * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
-    * WORKER_EJECTED: A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
+    * WORKER_EJECTED: A worker is proven broken: it keeps failing while other workers succeed. It gets only probes.
+      Since 0.6.0.
+    * WORKER_PROBED: A worker gets only probes, since its last attempts failed. The jobs may be at fault. Since 0.7.0.
+    * HANDLER_PACED: A handler is paced, because its attempts keep failing. Since 0.7.0.
     * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
@@ -45,6 +48,8 @@ class HealthProblemKind(StrEnum):
     NO_WORKER = "NO_WORKER"
     NO_HANDLER = "NO_HANDLER"
     WORKER_EJECTED = "WORKER_EJECTED"
+    WORKER_PROBED = "WORKER_PROBED"
+    HANDLER_PACED = "HANDLER_PACED"
     WORKER_ABSENT = "WORKER_ABSENT"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"

@@ -66,6 +66,7 @@ class LimitSpec:
     burst: int = 0
     weight: int = 0
     circuit_breaker: bool = False
+    ignore_streaks: bool = False
 
 
 keep_released_path(__name__)

@@ -562,6 +562,10 @@ class Limit:
     # Whether the limit has a circuit breaker, and how many circuits that has open now.
     circuit_breaker: bool = False
     open_circuits: int = 0
+    # For the handler "*" with a circuit breaker: the handlers whose breaker is open, at most 1,000.
+    open_handlers: tuple[str, ...] = ()
+    # Whether failures never pace the handler, and eject none of its workers.
+    ignore_streaks: bool = False
 
 
 keep_released_path(__name__)

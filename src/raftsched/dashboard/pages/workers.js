@@ -4,6 +4,7 @@ import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
+import { closeCircuitButton } from "../panels/circuits.js";
 import { empty, heading, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { queueLink } from "../ui/names.js";
@@ -21,7 +22,7 @@ export const workersPage = () => [
 ];
 
 /** @param {Api.Worker} worker */
-function workerStatus({ draining, ejected_handlers: ejected, absent_since, expire_time }) {
+function workerStatus({ name, draining, ejected_handlers: ejected, absent_since, expire_time }) {
   if (absent_since) {
     return twoLines(badge("ABSENT"), [
       "Last heartbeat ",
@@ -33,7 +34,7 @@ function workerStatus({ draining, ejected_handlers: ejected, absent_since, expir
   }
   if (draining || !ejected?.length) return badge(draining ? "DRAINING" : "SERVING");
   const handlers = ejected.length > SHOWN_HANDLERS ? plural(ejected.length, "handler") : ejected.join(", ");
-  return twoLines(badge("EJECTED"), `Gets only probes of ${handlers}`);
+  return [twoLines(badge("EJECTED"), `Gets only probes of ${handlers}`), closeCircuitButton("worker", name)];
 }
 
 /** @param {string} [queue] */

@@ -9,6 +9,7 @@ import { moment, relative } from "../lib/time.js";
 import { icon } from "../ui/icon.js";
 import { card, link, notice, prose } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
+import { closeCircuitButton } from "./circuits.js";
 import { causeTable, largestCauses } from "./failure-causes.js";
 
 /**
@@ -23,6 +24,8 @@ const PAGES = {
   NO_HANDLER: "queues",
   WORKER_ABSENT: "workers",
   WORKER_EJECTED: "workers",
+  WORKER_PROBED: "workers",
+  HANDLER_PACED: "failures",
   FAILING: "failures",
   DEAD_LETTERS: "failures",
   ALERT: "alerts",
@@ -92,7 +95,7 @@ function problemList(problems, { reading, groups }) {
 /** @param {Api.HealthProblem} problem */
 function problemLine({ kind, severe, summary, next_step, since_time, may_be_older, error, ...about }) {
   const path =
-    (about.worker && "workers") ||
+    ((about.worker || kind === "WORKER_PROBED") && "workers") ||
     (about.execution_id && `runs/${about.execution_id}`) ||
     (about.job_id && `jobs/${about.job_id}`) ||
     (about.queue && `queues/${about.queue}`) ||
@@ -113,6 +116,7 @@ function problemLine({ kind, severe, summary, next_step, since_time, may_be_olde
       {},
       path ? link(summary, path) : h("strong", {}, summary),
       h("p.detail", {}, error && h("span.clamped", {}, error), since, prose(step)),
+      kind === "HANDLER_PACED" && about.handler && closeCircuitButton("handler", about.handler),
     ),
   );
 }

@@ -14,6 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model import alerts, levels
 from raftsched.node.alerts.alarm_watch import AlarmWatch
+from raftsched.node.alerts.circuit_log import CircuitLog
 from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.node.config import NodeConfig
@@ -53,6 +54,7 @@ class AlertLoop:
         self._is_busy = self._is_reporting = False
         self._alarms = AlarmWatch(machine, self._settings, self._certificates, self._credential_problems)
         self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
+        self._circuit_log = CircuitLog(machine)
         # The term for which the alarm watch was created. `_jobs_basis` is what the other two watches were created for:
         # the term, the alert rules, and the progress of any clock rewind. A watch is replaced when its values change.
         self._alarms_term = 0
@@ -86,6 +88,7 @@ class AlertLoop:
             self._alarms_at_s = now_s + CHECK_EVERY_S
             self._alarms.check(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)
             if leads:
+                self._circuit_log.check(now_s)
                 report.resolved.extend(islice(self._summaries.ended(now_ms), _SUMMARIES_PER_REPORT))
         if findings := len(report.raised) + len(report.resolved):
             self._is_reporting = True
@@ -94,7 +97,7 @@ class AlertLoop:
     def _renew_watches(self, term: int) -> None:
         machine = self._machine
         if term != self._alarms_term:
-            self._alarms_term = term
+            self._alarms_term, self._circuit_log = term, CircuitLog(machine)
             self._alarms = AlarmWatch(machine, self._settings, self._certificates, self._credential_problems)
         basis = (term, machine.alerts, machine.alerts.timed_rules_version, machine.rewind.epoch, machine.rewind.phase)
         if basis != self._jobs_basis:

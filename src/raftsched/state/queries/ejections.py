@@ -1,5 +1,6 @@
 """Reads the ejected workers (scheduler/worker_circuits.py) for health, `why`, the worker list and metrics."""
 
+from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import NamedTuple
 
@@ -23,15 +24,27 @@ class EjectedWorker(NamedTuple):
         return sorted({pool.handler for pool in self.ejections})
 
     @property
-    def is_confirmed(self) -> bool:
-        return any(one.is_proven for one in self.ejections.values())
+    def is_proven(self) -> bool:
+        return all(one.is_proven for one in self.ejections.values())
 
     def describe(self) -> str:
         """Returns a sentence without an initial capital or a full stop."""
         names = self.handlers
         what = listed(names) if len(names) <= _MAX_NAMED else counted(len(names), "handler")
-        others = "other workers run without failing" if self.is_confirmed else "the other workers have yet to try"
-        return f"the worker {self.name} fails jobs of {what} that {others}, so it gets only probes"
+        blamed = f"fails jobs of {what} that other workers run without failing, so it gets only probes"
+        unproven = f"gets only probes of {what}, since its last attempts failed; the jobs may be at fault"
+        return f"the worker {self.name} {blamed if self.is_proven else unproven}"
+
+
+def narrowed(workers: Iterable[EjectedWorker], keeps: Callable[[HandlerPool, Circuit], object]) -> list[EjectedWorker]:
+    """Keeps some of the workers' ejections, and drops the workers that have none left."""
+    kept = ((one, dict(item for item in one.ejections.items() if keeps(*item))) for one in workers)
+    return [one._replace(ejections=own) for one, own in kept if own]
+
+
+def by_proof(workers: list[EjectedWorker]) -> tuple[list[EjectedWorker], list[EjectedWorker]]:
+    """Returns the workers with their proven ejections, and with their other ones. A worker may be in both lists."""
+    return narrowed(workers, lambda _, one: one.is_proven), narrowed(workers, lambda _, one: not one.is_proven)
 
 
 def ejected_workers(view: View, only_session: int = 0) -> list[EjectedWorker]:

@@ -38,7 +38,7 @@ LEAST_ROLES = (
         3,
     ),
     (r"(Get|List|Preview|Compare|Watch|Wait|Receive|Explain|Who).*", 0),
-    (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
+    (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal|Close).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
 OF_WORKERS = (
@@ -46,7 +46,7 @@ OF_WORKERS = (
     r"|GetKeys|ListSetMembers"
 )
 OF_CLUSTER = (
-    r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
+    r".*(Queue|Demand|Worker|Limit|Circuit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
 )
 DENIED = "PERMISSION_DENIED"

@@ -1,6 +1,8 @@
-"""Circuit breakers through the client: setting them, and seeing that they are open."""
+"""Paces and circuit breakers through the client: setting them, seeing that they are open, and closing them."""
 
+import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -8,34 +10,95 @@ from raftsched.api.metrics import job_families
 from raftsched.client import InvalidField, JobSpec, LimitScope, LimitSpec, NodeTooOld
 from raftsched.client.async_client import Client
 from raftsched.model import levels
+from tests.unit.api.explain.support import checked
 from tests.unit.api.support import Api, running_api
+
+
+async def fail_all_but_one(api: Api, client: Client, count: int, handler: str = "h", **settings: Any) -> None:
+    await client.create_many([JobSpec(handler, delay=0, **settings)] * (count + 1))
+    api.core.fire()
+    leased = api.core.lease(api.core.open_session(), limit=count)
+    api.core.now_ms += 5
+    api.core.fail(leased, permanent=False)
 
 
 async def test_limits_why_and_metrics_show_an_open_breaker(api: Api) -> None:
     async with Client([api.address]) as client:
         assert (await client.put_limit(LimitScope.HANDLER, "*", circuit_breaker=True)).circuit_breaker
-        await client.create_many([JobSpec("h", delay=0, tenant="acme")] * 12)
-        api.core.fire()
-        api.core.fail(api.core.lease(api.core.open_session(), limit=11), permanent=False)
-        assert [one.open_circuits async for one in client.limits()] == [1]
-        assert "snoozed by an open circuit breaker after a failure (no such host)" in (await client.explain(11)).summary
-        assert "breaker of the handler h for the tenant acme has been open" in (await client.explain(12)).summary
+        await fail_all_but_one(api, client, 26, tenant="acme")
+        assert [(one.open_circuits, one.open_handlers) async for one in client.limits()] == [(1, ("h",))]
+        assert "snoozed by an open circuit breaker after a failure (no such host)" in (await client.explain(26)).summary
+        why = checked(await client.explain(27), "CIRCUIT_OPEN", "of the handler h for the tenant acme has been open")
+        assert why.command == "raftsched circuit close handler h"
         assert (await client.explain_queue("default")).reason == "CIRCUIT_OPEN"
         opened, _ = job_families.circuits(api.core.machine.view(), api.core.machine.queues.limits)
         assert [(one.labels, one.value) for one in opened.samples] == [({"kind": "handler", "name": "h"}, 1)]
         await client.delete_limit(LimitScope.HANDLER, "*")
-        assert (await client.explain(12)).reason == "WORKERS_BUSY"
+        assert (await client.explain(27)).reason == "WORKERS_BUSY"
 
 
-async def test_why_names_the_pace(api: Api) -> None:
-    async with Client([api.address]) as client:
-        await client.create_many([JobSpec("h", delay=0)] * 101)
+@pytest.mark.parametrize(
+    ("level", "command", "error"),
+    [(levels.LEVEL_6, "failures", ""), (levels.STREAKS, "circuit close handler h", "no such host")],
+)
+async def test_why_and_health_name_a_pace(tmp_path: Path, level: int, command: str, error: str) -> None:
+    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+        await fail_all_but_one(api, client, 100)
+        why = checked(await client.explain(101), "HANDLER_PACED", "the handler h is paced")
+        paced = (await client.health(linearizable=True)).problems[0]
+        assert (paced.kind, paced.severe, paced.handler, paced.error) == ("HANDLER_PACED", False, "h", error)
+        assert why.command == paced.command == f"raftsched {command}"
+
+
+async def test_a_pace_comes_first_with_its_namespace_unless_not_even_probes_start(api: Api) -> None:
+    async with Client([api.address]) as client, Client([api.address], namespace="staging") as staging:
+        await fail_all_but_one(api, staging, 100)
+        await client.create("other", delay=0, priority=9)
         api.core.fire()
-        leased = api.core.lease(api.core.open_session(), limit=100)
-        api.core.now_ms += 5
-        api.core.fail(leased, permanent=False)
-        assert (await client.explain(101)).reason == "HANDLER_PACED"
-        assert "handler h fail, so it is paced at 100.0 starts a second" in (await client.explain(101)).summary
+        checked(await client.explain_queue("default"), "HANDLER_PACED WORKERS_BUSY", "h in the namespace staging")
+        await client.pause_queue("default")
+        checked(await staging.explain(101), "QUEUE_PAUSED HANDLER_PACED")
+
+
+async def test_closing_ends_a_pace_once_for_each_request_and_is_audited(api: Api) -> None:
+    async with Client([api.address]) as client:
+        await fail_all_but_one(api, client, 100)
+        assert await client.close_circuits(handler="other") == 0
+        assert [await client.close_circuits(handler="h", request_id="r") for _ in range(2)] == [1, None]
+        assert (await client.explain(101)).reason == "WORKERS_BUSY"
+        assert ("circuit.close", "h") in [(one.action, one.name) async for one in client.audit()]
+
+
+@pytest.mark.parametrize(
+    "names", [{}, {"handler": "h", "queue": "q"}, {"handler": "*"}, {"queue": "a b"}, {"worker": "w" * 201}]
+)
+async def test_closing_needs_one_valid_name(api: Api, names: dict[str, str]) -> None:
+    async with Client([api.address]) as client:
+        with pytest.raises(InvalidField) as refusal:
+            await client.close_circuits(**names)
+        assert refusal.value.field == next(iter(names), "handler")
+
+
+async def test_only_a_handler_without_a_breaker_ignores_streaks(api: Api) -> None:
+    async with Client([api.address]) as client:
+        for scope, has_breaker in ((LimitScope.QUEUE, False), (LimitScope.HANDLER, True)):
+            with pytest.raises(InvalidField, match="ignore_streaks"):
+                await client.put_limit(scope, "h", ignore_streaks=True, circuit_breaker=has_breaker)
+        assert (await client.put_limit(LimitScope.HANDLER, "*", ignore_streaks=True)).ignore_streaks
+        await fail_all_but_one(api, client, 100)
+        assert (await client.explain(101)).reason == "WORKERS_BUSY"
+
+
+@pytest.mark.suite("long")
+async def test_closing_and_ignoring_streaks_need_their_level(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.STREAKS - 1) as api, Client([api.address]) as client:
+        found = await asyncio.gather(
+            client.close_circuits(handler="h"),
+            client.put_limit(LimitScope.HANDLER, "h", ignore_streaks=True),
+            client.ensure_limit(LimitSpec(LimitScope.HANDLER, "h", ignore_streaks=True)),
+            return_exceptions=True,
+        )
+        assert [type(one) for one in found] == [NodeTooOld] * 3
 
 
 async def test_ensure_compares_the_option(api: Api) -> None:

@@ -21,6 +21,12 @@ async def test_a_breaker_is_put_listed_and_deleted(http: Http, path: str) -> Non
     assert (await http.ok("GET /api/limits"))["items"] == []
 
 
+async def test_closing_says_that_no_circuit_was_open_and_needs_a_name(http: Http) -> None:
+    assert (await http.ok("POST /api/circuits:close", {"worker": "web-2"}))["closed"] == 0
+    for body in ({}, {"tenant": ""}, {"handler": "h", "queue": "q"}):
+        assert (await http.send("POST /api/circuits:close", body)).status == 400
+
+
 async def test_a_breaker_is_ensured(http: Http) -> None:
     for outcome in ("CREATED", "UNCHANGED"):
         assert (await http.ok("POST /api/limits:ensure", ALL_HANDLERS))["result"]["outcome"] == outcome

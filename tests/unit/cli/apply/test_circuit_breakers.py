@@ -44,5 +44,17 @@ async def test_a_breaker_needs_its_level(tmp_path: Path, options: tuple[str, ...
         assert await asyncio.to_thread(breakers, cli) == {}
 
 
+async def test_only_a_handler_can_ignore_streaks(tmp_path: Path) -> None:
+    def check(cli: CommandLine) -> None:
+        cli.text("apply", "-", given=WITH)
+        ignoring = WITH.replace(b"{circuit_breaker", b"{ignore_streaks")
+        assert "ignore_streaks: false -> true" in cli.text("apply", "-", given=ignoring)
+        assert cli.text("apply", "-", given=ignoring) == "2 unchanged\n"
+
+    assert "ignore_streaks" in refusal("limits: {queue: {q: {ignore_streaks: true}}}")
+    async with running_api(tmp_path) as api:
+        await asyncio.to_thread(check, CommandLine(api.address))
+
+
 def test_the_option_is_a_boolean() -> None:
     assert "limits.queue.q.circuit_breaker" in refusal("limits: {queue: {q: {circuit_breaker: 5}}}")

@@ -26,6 +26,8 @@ def test_a_limit_is_put_listed_and_deleted(cli: CommandLine) -> None:
         "is_default": False,
         "circuit_breaker": False,
         "open_circuits": 0,
+        "open_handlers": [],
+        "ignore_streaks": False,
     }
     cli.text("limit", "put", "queue", "slow", "--concurrency", "1")
     listed = cli.document("limit", "list")

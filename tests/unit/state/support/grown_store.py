@@ -239,6 +239,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "reclaim": {"executions": 2},
         "evict": {"executions": 2, "value_bytes": 1_000},
         "record_timings": _timings(node, _NAME, batch=1),
+        "close_circuits": command_pb2.CloseCircuits(handler="h"),
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},
