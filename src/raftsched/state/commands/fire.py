@@ -15,6 +15,8 @@ policies need an individual decision go to the reference path, fire_singly.py, a
 from itertools import compress
 from operator import not_
 
+import numpy as np
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.context import ApplyContext
@@ -131,7 +133,7 @@ def _fire_jobs(context: ApplyContext, heads: JobHeads, due_ms: Ints) -> int | No
 
 
 def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:
-    if not (starting := (~(plan.fires_singly | plan.overlaps)).nonzero()[0]).size:
+    if not (starting := (~(plan.fires_singly | plan.is_skipped)).nonzero()[0]).size:
         return
     records = heads.records
     batch = ExecutionBatch.new(
@@ -171,7 +173,8 @@ def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> Non
     ticking, has_next = plan.recurs & ~plan.fires_singly, plan.next_ms != 0
     if len(waiting := (ticking & has_next).nonzero()[0]):
         times_ms[waiting] = plan.next_ms[waiting]
-        context.due.put_jobs(heads.ids[waiting], (plan.next_ms + plan.jitter_ms)[waiting], rows.DUE_TICK)
+        due_ms = np.maximum(plan.next_ms + plan.jitter_ms, plan.paced_ms)
+        context.due.put_jobs(heads.ids[waiting], due_ms[waiting], rows.DUE_TICK)
     if len(awaiting := (ticking & ~has_next).nonzero()[0]):
         states[awaiting], times_ms[awaiting] = rows.JOB_AWAITING_TICKS, plan.fire_ms[awaiting]
         awaiting_keys = map(keys.awaiting_ticks, heads["schedule"][awaiting].tolist(), heads.ids[awaiting].tolist())

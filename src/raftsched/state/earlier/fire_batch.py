@@ -205,7 +205,8 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
     for at, (packed_job, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
         tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        if fire_singly.needs_decision(context, profile, packed_job, tick_ms):
+        has_expired = start_deadline.has_passed(context, profile, tick_ms, _OF_SCHEDULE)
+        if has_expired or fire_singly.needs_decision(context, profile, packed_job):
             singly.append(at)
         else:
             free.append(at)

@@ -2,26 +2,30 @@
 
 This is the fast path of firing. Punctual jobs are decided by array operations, whatever their schedules and settings.
 It also covers the two cases that can hit millions of jobs at once under the default policies: missed ticks after an
-outage, and a previous run that is unfinished. And it covers late jobs that run all their ticks: if those cost several
-times as much as punctual ones, a busy cluster that has fallen behind would never catch up. All else is left to
-fire_singly.py, with which this path must agree.
+outage, and a previous run that is unfinished. And it covers all late jobs whose catch-up policy skips nothing: if those
+cost several times as much as punctual ones, a busy cluster that has fallen behind would never catch up. All else is
+left to fire_singly.py, with which this path must agree.
 """
 
 from collections.abc import Callable, Iterator
-from functools import cache
+from functools import cache, partial
+from itertools import compress, repeat
+from operator import not_
 from typing import NamedTuple
 
 import numpy as np
 
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import fire_singly
-from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
+from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped, start_deadline
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Mask
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.job_heads import JobHeads
 from raftsched.v1 import execution_pb2
 
@@ -57,9 +61,13 @@ class FirePlan:
         self.jitter_ms = due_ms - self.fire_ms
         # The tick after `fire_ms`; 0 if there is none, or if the leader has not computed it yet.
         self.next_ms = np.zeros(due_ms.size, np.int64)
-        # Whether the occurrence is skipped, because an earlier run is unfinished.
-        self.overlaps = np.zeros(due_ms.size, np.bool_)
-        # Whether the job is late, but runs `fire_ms` and then `next_ms`, which may be due already.
+        # The time to which `catch_up_interval` postpones `next_ms`; 0 if it does not.
+        self.paced_ms = np.zeros(due_ms.size, np.int64)
+        # Whether the occurrence is skipped: because it has `_expired`, or else because an earlier run is unfinished.
+        self.is_skipped = np.zeros(due_ms.size, np.bool_)
+        # Whether the start deadline of `fire_ms` has passed.
+        self._expired = np.zeros(due_ms.size, np.bool_)
+        # Whether the job is late, but handles `fire_ms` and then `next_ms`, which may be due already.
         self.runs_in_turn = np.zeros(due_ms.size, np.bool_)
         # Whether the job has a start deadline, `max_runs`, or an overlap policy that lists its unfinished executions.
         self.needs_tracking = self._having(lambda traits: not traits.fires_in_batches)
@@ -72,13 +80,17 @@ class FirePlan:
             self.fires_singly |= self._among(context.deferring)
         if True in self.recurs.tobytes():
             self._find_ticks()
-            self._record_overlaps()
+            self._record_skips()
 
     def _check_tracking_policies(self) -> None:
         context, chosen = self._context, self.needs_tracking
         profiles = context.catalog.by_id(self._heads["profile"][chosen].tolist())
-        each = zip(profiles, arrays.as_keys(self._heads.ids[chosen]), self.fire_ms[chosen].tolist(), strict=True)
-        self.fires_singly[chosen] = [fire_singly.needs_decision(context, *job) for job in each]
+        jobs, ticks_ms = arrays.as_keys(self._heads.ids[chosen]), self.fire_ms[chosen].tolist()
+        self.fires_singly[chosen] = [*map(fire_singly.needs_decision, repeat(context), profiles, jobs)]
+        self._expired[chosen] = [*map(start_deadline.has_passed, repeat(context), profiles, ticks_ms, repeat(0))]
+        if True in self._expired.tobytes():
+            self.is_skipped |= self._expired
+            self.fires_singly |= self._expired & ~(self.recurs & catch_up.batches_any_settings(context))
 
     def _find_overlaps(self) -> None:
         skips, last = self._having(lambda traits: traits.skips_overlap), self._heads["last_execution"]
@@ -86,10 +98,10 @@ class FirePlan:
         # A one-off that was triggered before its time runs again, so it may get two unfinished executions.
         self.fires_singly |= has_run & ~self.recurs
         if np.count_nonzero(asked := has_run & self.recurs):
-            self.overlaps[asked] = _IS_UNFINISHED[self._context.executions.statuses(last[asked])]
+            self.is_skipped[asked] |= _IS_UNFINISHED[self._context.executions.statuses(last[asked])]
         if self._context.tracked:
             # Usually only the newest execution can be unfinished. These jobs have an older one, as after a replay.
-            self.overlaps |= skips & self.recurs & self._among(self._context.tracked)
+            self.is_skipped |= skips & self.recurs & self._among(self._context.tracked)
 
     def _find_ticks(self) -> None:
         """Sets `next_ms` of the recurring jobs, and `fire_ms` of the late ones, unless they must fire singly."""
@@ -99,8 +111,12 @@ class FirePlan:
             self.fires_singly |= self.recurs & self._among(context.successors)
         # The next due time is derived from `jitter_ms`, which is wrong if `catch_up_interval` has postponed the job.
         if np.count_nonzero(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
-            has_jitter = self._having(lambda traits: traits.jitter_ms > 0)
-            self.fires_singly |= self.recurs & is_paced & (has_jitter | (self.jitter_ms != 0))
+            is_paced &= self.recurs & (self._having(lambda traits: traits.jitter_ms > 0) | (self.jitter_ms != 0))
+            if catch_up.batches_any_settings(context):
+                jobs = self._heads.ids[is_paced].tolist()
+                self.jitter_ms[is_paced] = [*map(Profile.jitter_of, self._settings(is_paced), jobs)]
+            else:
+                self.fires_singly |= is_paced
         # It is also wrong if a negative due time was raised to 0.
         self.fires_singly |= self.recurs & (self.due_ms == 0)
         ticking = self.recurs & ~self.fires_singly
@@ -114,9 +130,14 @@ class FirePlan:
         if context.rewind.epoch:
             is_irregular |= self.fire_ms <= context.rewind.ran_until_ms
         # `_catch_up` implements only the default policy, which runs the latest tick.
-        is_late = ticking & self._having(lambda traits: not traits.fires_latest_only) & (is_behind | is_missed)
+        is_late = self._having(lambda traits: not traits.fires_latest_only) & (is_behind | is_missed)
+        is_late = ticking & (is_late | is_paced)
         if True in is_late.tobytes() and catch_up.runs_in_batches(context):
-            self._run_in_turn(is_late & (self.next_ms != 0) & ~(self.needs_tracking | self.overlaps))
+            # Without an interval, fire_singly.py skips the following due ticks too, as one range.
+            is_left = self.is_skipped & is_behind & self._having(lambda traits: not traits.catch_up_interval_ms)
+            if not catch_up.batches_any_settings(context):
+                is_left = self.needs_tracking | self.is_skipped
+            self._run_in_turn(is_late & (self.next_ms != 0) & ~is_left)
             ticking &= ~self.runs_in_turn
         self.fires_singly |= ticking & is_late
         # The tracking policies were checked for `fire_ms`, and may decide otherwise for a later tick.
@@ -125,17 +146,32 @@ class FirePlan:
             self._catch_up(late)
 
     def _run_in_turn(self, late: Mask) -> None:
-        """Sets `runs_in_turn` for those of the late jobs that skip no tick."""
+        """Sets `runs_in_turn` for those of the late jobs whose catch-up policy skips no tick."""
         context, heads, count = self._context, self._heads, cache(self._count_due_ticks)
-        most = (catch_up.ticks_in_turn(one.message) for one in context.catalog.by_id(heads["profile"][late].tolist()))
         self.runs_in_turn[late] = [
-            limit > 1 and 0 < count(schedule, tick_ms, context.now_ms - jitter_ms) <= limit
-            for limit, (_, schedule, tick_ms, jitter_ms) in zip(most, self._each(late), strict=True)
+            (most := catch_up.ticks_in_turn(context, settings, packed_job, tick_ms, context.now_ms - jitter_ms)) > 0
+            and 0 < count(schedule, tick_ms, context.now_ms - jitter_ms) <= most
+            for settings, (packed_job, schedule, tick_ms, jitter_ms) in zip(
+                self._settings(late), self._each(late), strict=True
+            )
         ]
         chosen = self.runs_in_turn
         catch_up.advanced_many(
             context, heads["schedule"][chosen], heads.ids[chosen], (self.next_ms + self.jitter_ms)[chosen]
         )
+        if np.count_nonzero(paced := chosen & self._having(lambda traits: traits.catch_up_interval_ms > 0)):
+            self._pace(paced)
+
+    def _pace(self, chosen: Mask) -> None:
+        """Sets `paced_ms` of jobs with a `catch_up_interval`, and stores it in place of the earlier one."""
+        context, writer = self._context, self._context.writer
+        due_ms, next_ms = ((ticks_ms + self.jitter_ms)[chosen].tolist() for ticks_ms in (self.fire_ms, self.next_ms))
+        paced_ms = [*map(partial(catch_up.paced_ms, context), self._settings(chosen), due_ms, next_ms)]
+        self.paced_ms[chosen] = paced_ms
+        extras = [keys.extra(packed_job, keys.EXTRA_PACED) for packed_job in arrays.as_keys(self._heads.ids[chosen])]
+        writer.delete_each(writer.tables.extras, [*compress(extras, map(not_, paced_ms))])
+        values = [keys.pack_id(time_ms) for time_ms in paced_ms if time_ms]
+        writer.put_each(writer.tables.extras, [*compress(extras, paced_ms)], values)
 
     def _count_due_ticks(self, schedule: int, tick_ms: int, until_ms: int) -> int:
         """Counts the ticks from `tick_ms`, which has a known successor, up to `until_ms`.
@@ -182,11 +218,14 @@ class FirePlan:
             return None
         return _TickDecision(fire_ms, next_ms or 0, passed, before_ms)
 
-    def _record_overlaps(self) -> None:
-        if np.count_nonzero(chosen := self.overlaps & ~self.fires_singly):
-            reason = execution_pb2.SKIP_REASON_OVERLAP
-            for packed_job, schedule, tick_ms, _ in self._each(chosen):
-                skipped.record(self._context, self._timetable(schedule), packed_job, reason, tick_ms, tick_ms, 1)
+    def _record_skips(self) -> None:
+        if np.count_nonzero(chosen := self.is_skipped & ~self.fires_singly):
+            context, reason = self._context, execution_pb2.SKIP_REASON_OVERLAP
+            for packed_job, schedule, tick_ms, _ in self._each(chosen & ~self._expired):
+                skipped.record(context, self._timetable(schedule), packed_job, reason, tick_ms, tick_ms, 1)
+            for packed_job, _, tick_ms, _ in self._each(chosen & self._expired):
+                job_row = job_table.get_all(context.writer, [packed_job])[0]
+                start_deadline.skip_unfired(context, packed_job, job_row, tick_ms, fire_singly.OF_SCHEDULE)
 
     def _each(self, chosen: Mask) -> Iterator[tuple[bytes, int, int, int]]:
         """Returns the packed id, the schedule, `fire_ms` and `jitter_ms` of each chosen job."""
@@ -197,6 +236,9 @@ class FirePlan:
             self.jitter_ms[chosen].tolist(),
             strict=True,
         )
+
+    def _settings(self, chosen: Mask) -> list[Profile]:
+        return self._profiles.take(chosen.nonzero()[0]).settings()
 
     def _having(self, condition: Callable[[Traits], bool]) -> Mask:
         if not any(map(condition, self._profiles.counts)):

@@ -28,20 +28,21 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
+from raftsched.v1.job_pb2 import OVERLAP_POLICY_ALLOW
 
 # The cause that an execution's row stores for a scheduled occurrence.
 OF_SCHEDULE = 0
 
 
-def needs_decision(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int) -> bool:
-    """Whether `max_runs`, the start deadline or an overlap policy with a limit could affect this occurrence."""
+def needs_decision(context: ApplyContext, profile: Profile, packed_job: bytes) -> bool:
+    """Whether `max_runs` or an overlap policy with a limit could affect the job's next occurrence."""
     if profile.message.max_runs or packed_job in context.tracked or packed_job in context.successors:
         return True
-    if profile.tracks_unfinished and (
+    if profile.tracks_unfinished and profile.overlap == OVERLAP_POLICY_ALLOW and catch_up.batches_any_settings(context):
+        return unfinished.count_reaches(context, packed_job, profile.overlap_limit)
+    return profile.tracks_unfinished and (
         unfinished.count_reaches(context, packed_job, 1) or overlap_queue.length_reaches(context, packed_job, 1)
-    ):
-        return True
-    return start_deadline.has_passed(context, profile, tick_ms, OF_SCHEDULE)
+    )
 
 
 def fire_job(context: ApplyContext, packed_job: bytes) -> None:
@@ -120,9 +121,10 @@ def _fire_tick(
         return
     last_ms = plan.latest_ms
     if plan.fire_ms is not None:
-        job_row, last_ms = _start(context, profile, timetable, packed_job, job_row, plan.fire_ms, plan.latest_ms)
+        fire_ms = start_deadline.skip_expired_ticks(context, profile, timetable, packed_job, plan.fire_ms, last_ms)
+        job_row, last_ms = _start(context, profile, timetable, packed_job, job_row, fire_ms, plan.latest_ms)
         if _has_reached_max_runs(context, profile, packed_job):
-            completion.complete(context, packed_job, rows.changed_job(job_row, scheduled_for_ms=plan.fire_ms))
+            completion.complete(context, packed_job, rows.changed_job(job_row, scheduled_for_ms=fire_ms))
             return
     _schedule_next_tick(context, profile, timetable, packed_job, job_row, last_ms, jitter_ms)
 
@@ -190,22 +192,15 @@ def _schedule_next_tick(
     last_ms: int,
     jitter_ms: int,
 ) -> None:
-    """Returns the job to the due index for its first tick after `last_ms`, the tick that was just handled.
-
-    A job with a `catch_up_interval` spaces out its missed ticks: if the tick `last_ms` was missed and the next is
-    already due, the next becomes due only that interval from now.
-    """
+    """Returns the job to the due index for its first tick after `last_ms`, the tick that was just handled."""
     next_ms = timetable.after(last_ms)
     if next_ms is None:
         _set_awaiting_ticks(context, packed_job, job_row, last_ms)
         return
     outages.record_omitted(context, timetable, packed_job, last_ms, jitter_ms)
     now_ms, due_ms = context.now_ms, next_ms + jitter_ms
-    is_behind = due_ms <= now_ms
-    interval_ms = profile.message.catch_up_interval_ms
-    if is_behind and interval_ms and catch_up.is_missed(last_ms + jitter_ms, now_ms):
-        paced = keys.extra(packed_job, keys.EXTRA_PACED)
-        context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
+    if paced_ms := catch_up.paced_ms(context, profile, last_ms + jitter_ms, due_ms):
+        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED), keys.pack_id(paced_ms))
     job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
     job_table.put(context.writer, packed_job, job_row)
     due_entry.put(context, packed_job, job_row)

@@ -59,7 +59,7 @@ def plan(
             # The next known tick is not due yet, because of the job's jitter. The job waits for it.
             return Plan(1 + forgotten, fire_ms - SECOND_MS, number, None, latest_ms, is_cut_off)
     oldest_ms = _oldest_ms(profile, until_ms)
-    if latest_ms < oldest_ms or (_never_after_pause(profile) and _was_paused(context, profile, packed_job, latest_ms)):
+    if _is_excluded(context, profile, packed_job, latest_ms, until_ms):
         fire_ms = None
     elif fire_ms is not None and fire_ms < oldest_ms:
         fire_ms = timetable.first_from(tick_ms, oldest_ms)
@@ -126,7 +126,7 @@ def caught_up(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
 def advanced_many(context: ApplyContext, schedules: Ints, jobs: Ints, due_ms: Ints) -> None:
     """Does `keep_ticks` for the jobs whose next due time is missed, and `caught_up` for the others.
 
-    Each job's policy must run more than one missed tick.
+    A job whose next due time is missed must have a policy that runs more than one missed tick.
     """
     writer, tables, kept, released, numbers = context.writer, context.tables, [], [], []
     for schedule, packed_job, next_ms in zip(schedules.tolist(), arrays.as_keys(jobs), due_ms.tolist(), strict=True):
@@ -147,9 +147,26 @@ def runs_in_batches(context: ApplyContext) -> bool:
     return context.level >= levels.BATCHED_CATCH_UP
 
 
-def ticks_in_turn(settings: command_pb2.Profile) -> int:
-    """Returns `max_ticks_to_run`, or 0 if a window or an interval has a say too."""
-    return 0 if settings.catch_up_window_ms or settings.catch_up_interval_ms else max_ticks_to_run(settings)
+def batches_any_settings(context: ApplyContext) -> bool:
+    """Whether `runs_in_batches` covers all settings, and not only the policy ALL without a window or an interval."""
+    return context.level >= levels.BATCHED_LATE_TICKS
+
+
+def ticks_in_turn(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int, until_ms: int) -> int:
+    """Returns how many ticks may be due for `plan` to skip none of them; 0 if it skips `tick_ms` in any case."""
+    most = max_ticks_to_run(settings := profile.message)
+    if not batches_any_settings(context):
+        return 0 if most == 1 or settings.catch_up_window_ms or settings.catch_up_interval_ms else most
+    return 0 if _is_excluded(context, profile, packed_job, tick_ms, until_ms) else most
+
+
+def paced_ms(context: ApplyContext, profile: Profile, due_ms: int, next_due_ms: int) -> int:
+    """Returns the time to which `catch_up_interval` postpones a job's next tick, or 0 if it does not.
+
+    If the tick that was just handled was missed and the next is already due, the next waits that interval from now.
+    """
+    now_ms, interval_ms = context.now_ms, profile.catch_up_interval_ms
+    return now_ms + interval_ms if interval_ms and next_due_ms <= now_ms and is_missed(due_ms, now_ms) else 0
 
 
 def max_ticks_to_run(settings: command_pb2.Profile) -> int:
@@ -170,8 +187,11 @@ def _oldest_ms(profile: Profile, until_ms: int) -> int:
     return until_ms - window_ms if window_ms else 0
 
 
-def _never_after_pause(profile: Profile) -> bool:
-    return profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE
+def _is_excluded(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int, until_ms: int) -> bool:
+    """Whether the tick lies before the job's window, or was missed in a pause under the policy NONE."""
+    return tick_ms < _oldest_ms(profile, until_ms) or (
+        profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE and _was_paused(context, profile, packed_job, tick_ms)
+    )
 
 
 def _was_paused(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int) -> bool:

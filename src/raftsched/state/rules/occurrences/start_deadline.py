@@ -11,6 +11,7 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.revoke import end_as_revoked, leave_waiting
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
@@ -81,11 +82,34 @@ def record(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_f
 
 def skip_unfired(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Like `record`, for an occurrence without an execution, whose end would have informed the job's error steps."""
-    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
-    if has_downstreams and context.level >= levels.MISSED_DEADLINES_FAIL:
+    if _has_downstreams(context, packed_job) and context.level >= levels.MISSED_DEADLINES_FAIL:
         job = keys.unpack_id(packed_job)
         context.graph.add(Work(WorkKind.NOTIFY, job, scheduled_for_ms, ended=Ended.MISSED, opens_ms=context.now_ms))
     record(context, packed_job, job_row, scheduled_for_ms, cause)
+
+
+def skip_expired_ticks(
+    context: ApplyContext, settings: Profile, timetable: Timetable, packed_job: bytes, tick_ms: int, latest_ms: int
+) -> int:
+    """Skips the expired ticks from `tick_ms` on as one range, but not `latest_ms`. Returns the first tick that is left.
+
+    Skips none if the ticks need separate handling: `catch_up_interval` spaces them out, error steps learn of each, one
+    may have run before the clock was set back, or the tick table lacks some.
+    """
+    if context.level < levels.EXPIRED_TICK_RANGES or not has_passed(context, settings, tick_ms, 0):
+        return tick_ms
+    if settings.catch_up_interval_ms or _has_downstreams(context, packed_job) or tick_ms <= context.rewind.ran_until_ms:
+        return tick_ms
+    left_ms = timetable.first_from(tick_ms, min(context.now_ms - settings.start_deadline_ms + 1, latest_ms)) or tick_ms
+    _, last_ms, count = timetable.latest(tick_ms, left_ms)
+    if not count or timetable.back(left_ms, count) != tick_ms:
+        return tick_ms
+    skipped.record(context, timetable, packed_job, execution_pb2.SKIP_REASON_START_DEADLINE, tick_ms, last_ms, count)
+    return left_ms
+
+
+def _has_downstreams(context: ApplyContext, packed_job: bytes) -> bool:
+    return context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
 
 
 def without_expired(
