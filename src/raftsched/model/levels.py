@@ -193,7 +193,7 @@ LIVE_OUTPUT = 6  # An attempt keeps checkpoints and both ends of its output, and
 
 STREAKS = 7  # Streaks of failures pace handlers, open circuit breakers and eject workers, and an operator can end that.
 BATCHED_LATE_TICKS = 7  # A late job fires in a batch under any catch-up settings, unless it skips a range of ticks.
-EXPIRED_TICK_RANGES = 7  # The due ticks that are past their start deadline are skipped as one range.
+BATCHED_START_DEADLINES = 7  # Ticks past their start deadline are skipped as one range, and executions as one batch.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

@@ -101,10 +101,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
             if budget.is_spent:
                 break
             run_timeouts.expire(context, key)
-    for key in _expired(context, keys.START_DEADLINE, limit):
-        if budget.is_spent:
-            break
-        start_deadline.on_deadline(context, key)
+    start_deadline.on_deadlines(context, _expired(context, keys.START_DEADLINE, limit), budget)
     if timer_keys := _expired(context, keys.BORROWING, min(limit, borrowing.TIMERS_AT_ONCE)):
         borrowing.on_timers(context, timer_keys)
     for kind, advance in _BACKGROUND_WORK.items():

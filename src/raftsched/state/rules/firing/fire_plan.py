@@ -84,7 +84,7 @@ class FirePlan:
 
     def _check_tracking_policies(self) -> None:
         context, chosen = self._context, self.needs_tracking
-        profiles = context.catalog.by_id(self._heads["profile"][chosen].tolist())
+        profiles = self._settings(chosen)
         jobs, ticks_ms = arrays.as_keys(self._heads.ids[chosen]), self.fire_ms[chosen].tolist()
         self.fires_singly[chosen] = [*map(fire_singly.needs_decision, repeat(context), profiles, jobs)]
         self._expired[chosen] = [*map(start_deadline.has_passed, repeat(context), profiles, ticks_ms, repeat(0))]

@@ -12,8 +12,9 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
-from raftsched.state.rules.executions.revoke import end_as_revoked, leave_waiting
+from raftsched.state.rules.executions.revoke import end_all_as_revoked, end_as_revoked, leave_waiting
 from raftsched.state.rules.occurrences import overlap_queue, skipped
+from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
@@ -21,6 +22,8 @@ from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Work, W
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
+_WAITING = (ExecutionState.PENDING, ExecutionState.SNOOZED)
+_TIMERS_AT_ONCE = 100
 
 
 def has_passed(context: ApplyContext, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
@@ -32,7 +35,7 @@ def has_passed(context: ApplyContext, settings: Profile, scheduled_for_ms: int, 
 def watch(context: ApplyContext, settings: Profile, execution_key: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Sets a timer for the execution's start deadline, if it has one.
 
-    The leader's periodic Tick command then calls `on_deadline`.
+    The leader's periodic Tick command then calls `on_deadlines`.
     """
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
@@ -96,7 +99,7 @@ def skip_expired_ticks(
     Skips none if the ticks need separate handling: `catch_up_interval` spaces them out, error steps learn of each, one
     may have run before the clock was set back, or the tick table lacks some.
     """
-    if context.level < levels.EXPIRED_TICK_RANGES or not has_passed(context, settings, tick_ms, 0):
+    if context.level < levels.BATCHED_START_DEADLINES or not has_passed(context, settings, tick_ms, 0):
         return tick_ms
     if settings.catch_up_interval_ms or _has_downstreams(context, packed_job) or tick_ms <= context.rewind.ran_until_ms:
         return tick_ms
@@ -119,31 +122,28 @@ def without_expired(
 
     Executions past their start deadline are cancelled, and recorded as skipped.
     """
-    kept = []
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        if has_expired(context, execution_row):
-            skip(context, execution_key, execution_row)
-        else:
-            kept.append((execution_key, execution_row))
-    return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
+    kept = dict(zip(execution_keys, execution_rows, strict=True))
+    _skip_all(context, [(key, kept.pop(key)) for key, row in [*kept.items()] if has_expired(context, row)])
+    return [*kept], [*kept.values()]
 
 
-def on_deadline(context: ApplyContext, deadline: bytes) -> None:
-    """Handles an expired START_DEADLINE timer: deletes it, and skips its occurrence if that is still unstarted."""
-    _, _, number, place = keys.unpack_deadline(deadline)
-    context.writer.delete(context.tables.deadlines, deadline)
-    key = keys.pack_id(number)
-    if place:
-        _skip_queued(context, key, place)
-        return
-    execution_row = context.executions.get(key)
-    if (
-        execution_row is not None
-        and execution_row[rows.EXECUTION_STATUS] in (ExecutionState.PENDING, ExecutionState.SNOOZED)
-        and has_expired(context, execution_row)
-    ):
-        leave_waiting(context, key, execution_row)
-        skip(context, key, execution_row)
+def on_deadlines(context: ApplyContext, timers: Sequence[bytes], budget: Budget) -> None:
+    """Deletes expired START_DEADLINE timers, and skips their unstarted occurrences, until the budget is spent."""
+    size = _TIMERS_AT_ONCE if context.level >= levels.BATCHED_START_DEADLINES else 1
+    for start in range(0, len(timers), size):
+        if budget.is_spent:
+            break
+        context.writer.delete_each(context.tables.deadlines, some := timers[start : start + size])
+        owners = [(keys.pack_id(number), place) for _, _, number, place in map(keys.unpack_deadline, some)]
+        found = context.executions.get_many(sorted({key for key, place in owners if not place}))
+        waiting = [(key, row) for key, row in found if row[rows.EXECUTION_STATUS] in _WAITING]
+        expired = [(key, row) for key, row in waiting if has_expired(context, row)]
+        for execution_key, execution_row in expired:
+            leave_waiting(context, execution_key, execution_row)
+        _skip_all(context, expired)
+        for packed_job, place in owners:
+            if place:
+                _skip_queued(context, packed_job, place)
 
 
 def _skip_queued(context: ApplyContext, packed_job: bytes, place: int) -> None:
@@ -170,13 +170,22 @@ def has_expired(context: ApplyContext, execution_row: bytes) -> bool:
 def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Cancels an execution that the caller has removed from the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
+    _record_ended(context, execution_row)
+
+
+def _skip_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:
+    """Like `skip` for each (key, row), but notifies the listeners only once."""
+    if context.level < levels.BATCHED_START_DEADLINES:
+        for execution_key, execution_row in executions:
+            skip(context, execution_key, execution_row)
+        return
+    end_all_as_revoked(context, executions, are_skipped=True)
+    for _, execution_row in executions:
+        _record_ended(context, execution_row)
+
+
+def _record_ended(context: ApplyContext, execution_row: bytes) -> None:
     packed_job = execution_row[rows.EXECUTION_JOB]
-    job_row = job_table.get(context.writer, packed_job)
-    if job_row is not None:
-        record(
-            context,
-            packed_job,
-            job_row,
-            keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
-            rows.cause_of(execution_row),
-        )
+    if (job_row := job_table.get(context.writer, packed_job)) is not None:
+        scheduled_for_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+        record(context, packed_job, job_row, scheduled_for_ms, rows.cause_of(execution_row))

@@ -122,6 +122,8 @@ def history(node: Node, seed: int) -> list[object]:
         found.append({*map(keys.unpack_id, flagged)} - {*jobs[:30]})
         found.append([row for row in node.table("extras") if row[0][keys.ID_BYTES] == keys.EXTRA_PACED])
         if chance.random() < 0.5:
+            node.tick()
+        if chance.random() < 0.5:
             while len((leased := node.lease(session)).executions):
                 node.ack(leased.token, leased.executions)
     node.check()
@@ -135,7 +137,7 @@ def history(node: Node, seed: int) -> list[object]:
 def test_late_jobs_run_and_skip_the_same_ticks_as_they_do_singly(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, seed: int
 ) -> None:
-    """Level 6 skips expired ticks one at a time, and so is a reference for their ranges."""
+    """Level 6 skips expired ticks and executions one at a time, and so is a reference for their batches."""
     found = history(node, seed)
     reference = Node(tmp_path / "reference", level=level)
     monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))
