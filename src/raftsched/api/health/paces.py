@@ -8,18 +8,21 @@ from raftsched.state.queries.circuits import ScopeNames
 from raftsched.state.scheduler.circuits import OpenCircuit
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
+from raftsched.store.queues.circuit_rows import Circuit, work_key
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 
 def pace_problems(view: View, machine: Machine) -> list[HealthProblem]:
-    paced = sorted(one for one in machine.queues.limits.circuits.described().values() if not one.is_breaker)
-    return first_few(paced, lambda one: _describe(view, one), "paced handlers", "failures")
+    paced = sorted(item for item in machine.queues.limits.circuits.described().items() if not item[1].is_breaker)
+    return first_few(paced, lambda item: _describe(view, *item), "paced handlers", "failures")
 
 
-def _describe(view: View, circuit: OpenCircuit) -> HealthProblem:
+def _describe(view: View, slot: int, circuit: OpenCircuit) -> HealthProblem:
     names = ScopeNames.read(view, circuit.scope)
     next_step, command = closing_advice(view, FIX_FAILURES, *names.owner)
-    attempts = shared_attempts.newest_first(view, circuit.failed_execution)
+    # `circuit` may be newer than the view, which then lacks its latest failure. The stored row matches the view.
+    row = view.get(view.tables.meta, work_key(slot))
+    attempts = shared_attempts.newest_first(view, Circuit.unpack(row).execution if row else circuit.failed_execution)
     return problem(
         "HANDLER_PACED",
         sentence(describe_pace(view, names)),
