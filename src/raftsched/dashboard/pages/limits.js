@@ -73,7 +73,9 @@ function openBreakers({ scope, name, open_circuits, open_handlers }) {
   if (!open_circuits) return NOTHING;
   const names = name === "*" ? (open_handlers ?? []) : [name];
   return [
-    names.slice(0, SHOWN_HANDLERS).map((one) => h("div.row", {}, one, closeCircuitButton(`${scope}`.toLowerCase(), one))),
+    names
+      .slice(0, SHOWN_HANDLERS)
+      .map((one) => h("div.row", {}, one, closeCircuitButton(`${scope}`.toLowerCase(), one))),
     names.length > SHOWN_HANDLERS && `and ${count(names.length - SHOWN_HANDLERS)} more`,
   ];
 }
