@@ -6,8 +6,9 @@ from typing import Any
 import click
 
 from raftsched.cli.main import main
-from raftsched.client import Explanation
+from raftsched.client import Client, Explanation, JobSpec
 from tests.unit.api.harness import Harness
+from tests.unit.api.support import Api
 
 
 def checked(explanation: Explanation, reasons: str, *words: str) -> Explanation:
@@ -25,6 +26,14 @@ def checked(explanation: Explanation, reasons: str, *words: str) -> Explanation:
             assert command is not main, one.command
             command.make_context("raftsched", arguments, **main.context_settings)
     return explanation
+
+
+async def fail_all_but_one(api: Api, client: Client, count: int, handler: str = "h", **settings: Any) -> None:
+    await client.create_many([JobSpec(handler, delay=0, **settings)] * (count + 1))
+    api.core.fire()
+    leased = api.core.lease(api.core.open_session(), limit=count)
+    api.core.now_ms += 5
+    api.core.fail(leased, permanent=False)
 
 
 async def why(harness: Harness, job: int | str, reasons: str, *words: str, **asked: Any) -> Explanation:

@@ -2,24 +2,15 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from raftsched.api.metrics import job_families
-from raftsched.client import InvalidField, JobSpec, LimitScope, LimitSpec, NodeTooOld
+from raftsched.client import InvalidField, LimitScope, LimitSpec, NodeTooOld
 from raftsched.client.async_client import Client
 from raftsched.model import levels
-from tests.unit.api.explain.support import checked
+from tests.unit.api.explain.support import checked, fail_all_but_one
 from tests.unit.api.support import Api, running_api
-
-
-async def fail_all_but_one(api: Api, client: Client, count: int, handler: str = "h", **settings: Any) -> None:
-    await client.create_many([JobSpec(handler, delay=0, **settings)] * (count + 1))
-    api.core.fire()
-    leased = api.core.lease(api.core.open_session(), limit=count)
-    api.core.now_ms += 5
-    api.core.fail(leased, permanent=False)
 
 
 async def test_limits_why_and_metrics_show_an_open_breaker(api: Api) -> None:

@@ -55,7 +55,8 @@ async def test_a_failing_step_is_named_with_its_first_failure_among_other_failur
         await harness.client.create_many([JobSpec(handler)] * 5)
     harness.core.fail(harness.lease_after(seconds=1))
 
-    step, alike, *_, rest, dead = await problems(harness)
+    ejection, step, alike, *_, rest, dead = await problems(harness)
+    assert (ejection.kind, "probes of 6 handlers" in ejection.summary) == ("WORKER_PROBED", True)
     assert step.summary == "The step daily-import / prices has failed in 3 runs in a row."
     assert (step.since_time, step.may_be_older, step.error) == (failed_at[1], False, "no such host")
     assert (step.workflow_name, step.step, step.execution_id) == ("daily-import", "prices", second.executions[0])

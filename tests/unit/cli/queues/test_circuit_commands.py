@@ -8,7 +8,7 @@ import pytest
 from click.testing import Result
 
 from raftsched.client import Client
-from tests.unit.api.explain.test_circuits import fail_all_but_one
+from tests.unit.api.explain.support import fail_all_but_one
 from tests.unit.api.support import Api, running_api
 from tests.unit.cli.conftest import CommandLine
 
