@@ -1,4 +1,4 @@
-"""Puts raftsched, Celery and asynq into five situations with unlike jobs or workers, and prints a Markdown table.
+"""Puts raftsched, Celery and asynq into six situations with unlike jobs or workers, and prints a Markdown table.
 
     python -m bench.mixed_fleets
     python -m bench.mixed_fleets --situations outage burst --systems raftsched asynq
@@ -9,6 +9,7 @@ Situations:
 * urgent: short jobs of high priority meet a backlog of long jobs.
 * schedule: a schedule ticks behind a batch in which each job has its own concurrency key.
 * burst: long jobs arrive together, while all workers are idle.
+* webhooks: a third of a steady flow of jobs always fail, and are retried each second.
 
 Each figure goes to standard error as soon as it is known. The exit code is 1 if a run gave no figure.
 """

@@ -15,7 +15,9 @@ import (
 	"github.com/hibiken/asynq"
 )
 
-const retries = 2
+const retries, deadRetries = 2, 14
+
+var errDead = errors.New("the endpoint is dead")
 
 var redis = asynq.RedisClientOpt{Addr: os.Getenv("BENCH_ADDRESS")}
 
@@ -31,7 +33,18 @@ func (j job) task() *asynq.Task {
 	if j.IsUrgent {
 		queue = "urgent"
 	}
-	return asynq.NewTask(j.Handler, must(json.Marshal(j)), asynq.Queue(queue), asynq.MaxRetry(retries))
+	most := retries
+	if j.Tag == "dead" {
+		most = deadRetries
+	}
+	return asynq.NewTask(j.Handler, must(json.Marshal(j)), asynq.Queue(queue), asynq.MaxRetry(most))
+}
+
+func backoff(retried int, err error, _ *asynq.Task) time.Duration {
+	if errors.Is(err, errDead) {
+		return time.Second
+	}
+	return time.Second << retried
 }
 
 func check(err error) {
@@ -55,6 +68,10 @@ func work(slots int) {
 		check(json.Unmarshal(task.Payload(), &in))
 		retried, _ := asynq.GetRetryCount(ctx)
 		note("started", in.Tag, retried+1)
+		if in.Tag == "dead" {
+			note("failed", in.Tag, retried+1)
+			return errDead
+		}
 		if _, err := os.Stat(os.Getenv("BENCH_OUTAGE")); err == nil || os.Getenv("BENCH_BROKEN") != "" {
 			note("failed", in.Tag, retried+1)
 			return errors.New("no connection to the database")
@@ -66,7 +83,7 @@ func work(slots int) {
 	server := asynq.NewServer(redis, asynq.Config{
 		Concurrency:    slots,
 		Queues:         map[string]int{"urgent": 9, "default": 1},
-		RetryDelayFunc: func(retried int, _ error, _ *asynq.Task) time.Duration { return time.Second << retried },
+		RetryDelayFunc: backoff,
 		// The default of 5 s would lengthen the backoffs.
 		DelayedTaskCheckInterval: time.Second,
 		LogLevel:                 asynq.ErrorLevel,

@@ -4,7 +4,16 @@ import os
 
 from celery import Celery, Task, signals
 
-from bench.mixed_fleets.handler import ATTEMPTS, CELERY_USUAL, FIRST_BACKOFF_S, HANDLERS, note, run
+from bench.mixed_fleets.handler import (
+    ATTEMPTS,
+    CELERY_USUAL,
+    DEAD_ATTEMPTS,
+    DEAD_TAG,
+    FIRST_BACKOFF_S,
+    HANDLERS,
+    note,
+    run,
+)
 
 app = Celery("bench", broker=os.environ["BENCH_ADDRESS"])
 app.conf.update(task_ignore_result=True, task_acks_late=True, worker_prefetch_multiplier=1)
@@ -14,7 +23,13 @@ app.conf.beat_schedule = {
 
 
 def handle(task: Task, tag: str, run_ms: int) -> None:
-    run(tag, run_ms, task.request.retries + 1)
+    try:
+        run(tag, run_ms, task.request.retries + 1)
+    except ConnectionError:
+        if tag != DEAD_TAG:
+            raise
+        # After the last attempt, `retry` raises MaxRetriesExceededError, which `autoretry_for` does not cover.
+        raise task.retry(countdown=FIRST_BACKOFF_S, max_retries=DEAD_ATTEMPTS - 1) from None
 
 
 for name in HANDLERS:

@@ -10,6 +10,8 @@ from pathlib import Path
 HANDLERS = ("work", "other")
 # raftsched's default retry policy, which the peers get too. The backoff doubles.
 ATTEMPTS, FIRST_BACKOFF_S = 3, 1
+# Jobs with this tag go to a dead endpoint. They always fail, and have more attempts, with a fixed backoff.
+DEAD_TAG, DEAD_ATTEMPTS = "dead", 15
 # Celery's priorities on Redis, where 0 is the highest.
 CELERY_URGENT, CELERY_USUAL = 0, 9
 
@@ -20,9 +22,9 @@ def note(outcome: str, tag: str = "-", attempt: int = 0) -> None:
 
 
 def run(tag: str, run_ms: int, attempt: int) -> None:
-    """Sleeps, or fails at once if this worker is broken or the file that stands for an outage exists."""
+    """Sleeps, or fails at once: for a dead endpoint, on a broken worker, or while the file of an outage exists."""
     note("started", tag, attempt)
-    if os.environ["BENCH_BROKEN"] or Path(os.environ["BENCH_OUTAGE"]).exists():
+    if tag == DEAD_TAG or os.environ["BENCH_BROKEN"] or Path(os.environ["BENCH_OUTAGE"]).exists():
         note("failed", tag, attempt)
         raise ConnectionError("no connection to the database")
     time.sleep(run_ms / 1_000)

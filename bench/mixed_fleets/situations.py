@@ -1,4 +1,4 @@
-"""The five situations. Each runs on an empty system, and returns its cells of the table, by the title of their row.
+"""The six situations. Each runs on an empty system, and returns its cells of the table, by the title of their row.
 
 `scale` shrinks the backlogs and the measured periods.
 """
@@ -7,7 +7,7 @@ import math
 import time
 from collections import Counter
 
-from bench.mixed_fleets.handler import ATTEMPTS
+from bench.mixed_fleets.handler import ATTEMPTS, DEAD_TAG
 from bench.mixed_fleets.systems import Job, System
 
 Cells = dict[str, str]
@@ -80,6 +80,27 @@ def burst(system: System, scale: float) -> Cells:
     return {f"{10 * workers} long jobs meet {workers} idle workers: jobs on each": cell}
 
 
+def webhooks(system: System, scale: float) -> Cells:
+    jobs, limit_s = math.ceil(240 * scale), math.ceil(20 * scale)
+    system.start_workers(2, 8)
+    began_s, sent_s = time.time(), {}
+    for number in range(jobs):
+        time.sleep(max(0, began_s + number / 6 - time.time()))
+        if (tag := DEAD_TAG if number % 3 == 2 else f"hook-{number}") != DEAD_TAG:
+            sent_s[tag] = time.time()
+        system.send([Job(tag, 300)])
+
+    def waits_s() -> list[float]:
+        starts_s = {one.tag: one.time_s for one in reversed(system.events("started"))}
+        return [starts_s[tag] - time_s for tag, time_s in sent_s.items() if tag in starts_s]
+
+    end_s = time.time() + limit_s
+    system.wait(lambda: len(waits_s()) == len(sent_s) or time.time() > end_s, "all have started, or their time is up")
+    found = waits_s()
+    cell = f"{max(found):.2f} s" if len(found) == len(sent_s) else f"{len(sent_s) - len(found)} have not started"
+    return {"A third of 6 webhooks a second go to dead endpoints: longest wait of the others": cell}
+
+
 def _count_dead(system: System) -> int:
     return sum(one.attempt == ATTEMPTS for one in system.events("failed"))
 
@@ -88,4 +109,11 @@ def _wait_until(system: System, time_s: float) -> None:
     system.wait(lambda: time.time() >= time_s, "the period is over")
 
 
-SITUATIONS = {"broken-worker": broken_worker, "outage": outage, "urgent": urgent, "schedule": schedule, "burst": burst}
+SITUATIONS = {
+    "broken-worker": broken_worker,
+    "outage": outage,
+    "urgent": urgent,
+    "schedule": schedule,
+    "burst": burst,
+    "webhooks": webhooks,
+}

@@ -7,6 +7,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -16,8 +17,8 @@ import celery
 from bench.compare.packages import go_module, run_tool
 from bench.compare.servers import Redis
 from bench.fleet.peers import ASYNQ
-from bench.mixed_fleets.handler import CELERY_URGENT, CELERY_USUAL
-from raftsched.client import JobSpec, SyncClient
+from bench.mixed_fleets.handler import CELERY_URGENT, CELERY_USUAL, DEAD_ATTEMPTS, DEAD_TAG, FIRST_BACKOFF_S
+from raftsched.client import Backoff, JobSpec, RetryPolicy, SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
 from tests.waiting import until
@@ -25,6 +26,9 @@ from tests.waiting import until
 _DEADLINE_S = 90.0
 # Larger Celery workers use threads, since hundreds of processes would not fit into memory.
 _MOST_PROCESSES = 16
+_DEAD_RETRY = RetryPolicy(
+    max_attempts=DEAD_ATTEMPTS, backoff=Backoff.FIXED, initial_backoff=timedelta(seconds=FIRST_BACKOFF_S)
+)
 
 
 class Job(NamedTuple):
@@ -124,6 +128,7 @@ class Raftsched(System):
                     payload={"tag": job.tag, "run_ms": job.run_ms},
                     priority=9 if job.is_urgent else 0,
                     concurrency_key=job.key,
+                    retry=_DEAD_RETRY if job.tag == DEAD_TAG else None,
                 )
                 for job in jobs
             ]
