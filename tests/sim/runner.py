@@ -12,6 +12,7 @@ from functools import partial
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from tests.sim.faults.plan import FaultPlan
+from tests.sim.mixed_fleets.failing_work import check_mix
 from tests.sim.mixed_fleets.runner import run_mixed_fleet
 from tests.sim.simulation import Outcome, Settings, simulate
 from tests.sim.world.timeline import Violation
@@ -58,13 +59,19 @@ def run_seed(
     settings = for_trees(settings, keys=keys) if trees or keys else settings
     settings = for_consensus(seed, settings) if consensus else settings
     try:
-        outcome = run_mixed_fleet(seed) if fleets else simulate(seed, settings=settings)
+        outcome = _run_fleets(seed) if fleets else simulate(seed, settings=settings)
     except Violation as error:
         text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
         return SeedResult(seed, time.process_time() - began_s, violation=text)
     except Exception:  # noqa: BLE001  possibly a bug in the simulator; other seeds continue
         return SeedResult(seed, time.process_time() - began_s, violation=f"seed {seed} ended: {traceback.format_exc()}")
     return SeedResult(seed, time.process_time() - began_s, outcome)
+
+
+def _run_fleets(seed: int) -> Outcome:
+    """Runs the seed's scenario, and then its mix of failing work."""
+    outcome = run_mixed_fleet(seed)
+    return replace(outcome, summary=f"{outcome.summary}; in the mix, {check_mix(seed)}")
 
 
 def for_consensus(seed: int, settings: Settings) -> Settings:

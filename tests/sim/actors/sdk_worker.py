@@ -121,6 +121,8 @@ class SdkWorker:
         self.number, self.loop = number, SimLoop(simulation.timeline)
         self._run_grace_ms = run_grace_ms
         self._is_killed = False
+        # The grace in seconds, once the worker is to drain.
+        self._stop: asyncio.Future[float] = self.loop.create_future()
         addresses = [f"{number}:{node.number}" for node in simulation.nodes]
         self._serving = self.loop.create_task(self._serve(addresses, worker))
 
@@ -141,16 +143,23 @@ class SdkWorker:
         serving.run_grace_ms = self._run_grace_ms
         serving.start()
         try:
-            raise await serving.failed
+            await asyncio.wait((serving.failed, self._stop), return_when=asyncio.FIRST_COMPLETED)
+            if serving.failed.done():
+                raise serving.failed.result()
+            await serving.drain(asyncio.sleep(self._stop.result()))
         finally:
             await serving.close()
+
+    def drain(self, grace_s: float) -> None:
+        self._stop.set_result(grace_s)
 
     def kill(self) -> None:
         self._is_killed = True
         self.loop.kill()
 
     def check(self) -> None:
-        if not self._is_killed and (self._serving.done() or self.loop.errors):
+        has_failed = self._serving.done() and (not self._stop.done() or self._serving.exception())
+        if not self._is_killed and (has_failed or self.loop.errors):
             raise Violation(f"a worker has failed: {self.loop.errors or self._serving.exception()!r}")
 
 

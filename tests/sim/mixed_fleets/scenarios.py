@@ -21,8 +21,8 @@ START_S = 1.0
 IDLE_FRACTION = 0.05
 # A share may be off by this fraction of itself, plus this fraction of all slots.
 SHARE_ERROR, FLEET_ERROR = 0.2, 0.03
-# A circuit breaker opens after this many failures in a row, and then probes at least this often.
-TRIP_FAILURES, PROBE_S = 10, 15
+# These many failures in a row pace a handler, or open a circuit breaker. Either then probes at least this often.
+PACE_STREAK, BREAKER_STREAK, PROBE_S = 100, 25, 5
 KEY_PER_JOB = "job {}"
 
 
@@ -156,8 +156,8 @@ def key_order(fleet: Fleet) -> str:
 
 
 def outage(fleet: Fleet) -> str:
-    """A service fails beside a backlog. It gets no more calls than before, and under a breaker no job dies."""
-    # Paced attempts start one at a time, which is slow to simulate for large workers.
+    """A service fails beside a backlog. After one streak it gets only probes, and under a breaker no job dies."""
+    # The backlog grows with the slots, and large ones are slow to simulate.
     fleet.hosts = [Host(min(host.slots, 16)) for host in fleet.hosts]
     rng, count = fleet.rng, 200 + 12 * fleet.slots
     workload = Workload(rng.choice((1, 2)), key=rng.choice(("", KEY_PER_JOB)))
@@ -168,14 +168,15 @@ def outage(fleet: Fleet) -> str:
     fleet.send(workload, count)
     fleet.wait(3 * workload.run_s)
     fleet.is_service_down = True
-    # Jobs that began before the outage still succeed, and each such success restarts the count of failures in a row.
     fleet.wait(2 * workload.run_s)
     onset, fleet.refused = fleet.refused, 0
-    _require(onset <= TRIP_FAILURES * (fleet.slots + 2), f"flooded service: {onset} calls as the outage began")
-    fleet.wait(down_s := 30 if scope else 4 * workload.run_s)
+    # Each slot may still have a job from before the outage, whose success shortens the streak by four, and may have
+    # leased two more jobs when the circuit opens.
+    most = (BREAKER_STREAK if scope else PACE_STREAK) + 6 * fleet.slots + 2 * workload.run_s
+    _require(onset <= most, f"flooded service: {onset} calls as the outage began, instead of at most {most}")
+    fleet.wait(down_s := 30)
     fleet.is_service_down = False
-    calls_per_s = 1 if scope else fleet.slots / workload.run_s
-    most = round((1 + SHARE_ERROR) * calls_per_s * down_s)
+    most = down_s + 1
     calls = f"{onset} calls, then {fleet.refused} of at most {most}, with {f'a {scope}' if scope else 'no'} breaker"
     _require(fleet.refused <= most, f"flooded service: {calls}")
     begun = len(fleet.runs)

@@ -3,17 +3,23 @@
 import asyncio
 import math
 import random
+import tempfile
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from raftsched import Context, StopReason
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.results import Rejected, Result
 from raftsched.v1 import limit_pb2
-from tests.sim.actors.sdk_worker import SdkWorker, StartWorker
-from tests.sim.simulation import Simulation
+from tests.sim.actors.sdk_worker import SdkWorker, StartWorker, sdk_workers
+from tests.sim.checks.final_checks import StateView
+from tests.sim.simulation import MEMORY, Settings, Simulation, quiet_logs
+from tests.sim.world.node import ROUND_US
 from tests.sim.world.timeline import SECOND_US, Violation
 from tests.unit.state.support.machines import profile
 
@@ -36,6 +42,8 @@ class Workload:
     key_limit: int = 1
     run_timeout_ms: int = 0
     max_attempts: int = 3
+    # The backoff doubles from 1 s up to this.
+    max_backoff_s: int = 60
 
 
 @dataclass(slots=True, eq=False)
@@ -57,6 +65,29 @@ class Run:
     sent_s: float
     started_s: float
     ended_s: float = math.inf
+
+
+@contextmanager
+def cluster(
+    seed: int, nodes: int, level: int, round_us: tuple[int, int] = ROUND_US
+) -> Iterator[tuple[Simulation, StartWorker]]:
+    """Yields a healthy cluster without faults or workers. All checks of the witness apply, such as that of digests."""
+    settings = Settings(
+        nodes=nodes, workers=0, clients=0, session_ttl_ms=10_000, log_keep_entries=None, round_us=round_us
+    )
+    with (
+        quiet_logs(),
+        tempfile.TemporaryDirectory(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None) as directory,
+        closing(Simulation(seed, Path(directory), settings)) as simulation,
+        sdk_workers(simulation) as start_worker,
+    ):
+        for node in simulation.nodes:
+            node.release = levels.Release("today", highest=level)
+            node.start()
+        simulation.until(10 * SECOND_US, simulation.is_healthy, "all nodes ready under one leader")
+        yield simulation, start_worker
+        core = simulation.nodes[0].live
+        StateView(core.machine, core.store).check_indexes()
 
 
 class Fleet:
@@ -114,7 +145,7 @@ class Fleet:
             create = command_pb2.CreateJobs(key_namespace="default", key=str(len(self._sent)), fingerprint=bytes(16))
             profiles: dict[bytes, int] = {}
             for _ in range(min(count - first, _JOBS_PER_CREATE)):
-                index = profiles.setdefault(_profile(workload, job := len(self._sent)), len(profiles))
+                index = profiles.setdefault(packed_profile(workload, job := len(self._sent)), len(profiles))
                 create.jobs.add(profile=index, due_ms=self._simulation.timeline.true_ms, payload=b"%d" % job)
                 self._sent.append((workload, self.now_s))
                 self.waiting[workload] += 1
@@ -156,9 +187,10 @@ class Fleet:
             run.ended_s = self.now_s
 
 
-def _profile(workload: Workload, job: int) -> bytes:
+def packed_profile(workload: Workload, job: int) -> bytes:
     fields = ("queue", "priority", "tenant", "handler", "run_timeout_ms", "max_attempts")
     settings = {field: getattr(workload, field) for field in fields}
+    settings["max_backoff_ms"] = 1_000 * workload.max_backoff_s
     if workload.key:
         settings |= {"concurrency_key": workload.key.format(job), "concurrency_limit": workload.key_limit}
     return profile(**settings).SerializeToString(deterministic=True)

@@ -1,0 +1,62 @@
+"""Checks that failing work slows only itself, by running one mix (mixes.py) under different rules.
+
+* While the service and the workers are sound, healthy jobs start at most 20 s later than in the *control*: a run
+  without any circuits.
+* In an outage, or beside a broken worker, about as few healthy jobs die as at level 6, or fewer.
+"""
+
+import math
+
+from raftsched.model import levels
+from tests.sim.mixed_fleets.mixes import Mix, drawn
+from tests.sim.mixed_fleets.playback import Record, play
+from tests.sim.world.timeline import Violation
+
+MOST_DELAY_S = 20
+# The dead letters may exceed those of level 6 by this fraction, plus this number.
+EXCESS_FRACTION, EXCESS_JOBS = 0.25, 10
+
+
+def check_mix(seed: int, level: int = levels.HIGHEST, mix: Mix | None = None) -> str:
+    """Returns what it has measured. Raises Violation."""
+    again = "repeat this test" if mix else f"python -m tests.sim --fleets --seed {seed}"
+    mix = mix or drawn(seed)
+    try:
+        record = play(seed, mix, level)
+        return f"{check_delays(seed, mix, record)}; {check_deaths(seed, mix, record)}"
+    except Violation as error:
+        raise Violation(f"seed {seed}: {error}\n{mix}\nagain: {again}") from error
+
+
+def check_delays(seed: int, mix: Mix, record: Record) -> str:
+    """Waits count from the time at which everything is sound. The control runs only if a job has waited long."""
+    jobs, sound_s = mix.jobs(), mix.sound_from_s
+    if sound_s == math.inf:
+        return "a worker stays broken"
+
+    def waits_s(found: Record) -> dict[int, float]:
+        living = [number for number, job in enumerate(jobs) if not job.error and number not in found.dead]
+        return {n: max(0, found.started_s.get(n, found.ended_s) - max(jobs[n].sent_s, sound_s)) for n in living}
+
+    waits = waits_s(record)
+    if (longest_s := max(waits.values(), default=0)) <= MOST_DELAY_S:
+        return f"healthy jobs wait up to {longest_s:.1f} s"
+    usual = waits_s(play(seed, mix, has_circuits=False))
+    # The jobs that circuits have saved from a fault need slots too. In the control, they have died.
+    saved = [jobs[number] for number in waits.keys() - usual.keys()]
+    saved_s = sum(job.run_s for job in saved) / mix.final_slots
+    delays_s = {number: waits[number] - usual[number] - saved_s for number in waits.keys() & usual.keys()}
+    measured = f"healthy jobs start up to {max(delays_s.values(), default=0):.1f} s later than without circuits"
+    if late := sorted(number for number, delay_s in delays_s.items() if delay_s > MOST_DELAY_S):
+        raise Violation(f"delayed jobs: {measured}; {len(late)} are too late, first {jobs[late[0]]}")
+    return measured
+
+
+def check_deaths(seed: int, mix: Mix, record: Record) -> str:
+    if not record.dead:
+        return "none dies"
+    earlier = len(play(seed, mix, levels.LEVEL_6).dead)
+    measured = f"{len(record.dead)} die, and {earlier} at level 6"
+    if len(record.dead) > (1 + EXCESS_FRACTION) * earlier + EXCESS_JOBS:
+        raise Violation(f"dead letters: {measured}")
+    return measured
