@@ -42,6 +42,7 @@ from tests.sim.faults.backlogs import small_backlogs, small_sweeps
 from tests.sim.faults.corrections import AHEAD_MS, Corrections
 from tests.sim.faults.outages import Outages
 from tests.sim.faults.plan import GROUPS, FaultPlan, Faults
+from tests.sim.faults.streaks import short_streaks
 from tests.sim.faults.upgrades import Upgrades
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Network
@@ -122,6 +123,8 @@ class Settings:
     has_rare_calls: bool = False
     # Whether a third of the jobs have the setting `fifo`.
     has_fifo: bool = False
+    # Whether a few failures open a circuit, and clients close circuits; see streaks.py.
+    has_short_streaks: bool = False
     # Whether alert rules are put and deleted.
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
@@ -167,6 +170,7 @@ class Settings:
             has_alerts=seed % 4 == 1,
             has_rare_calls=seed % 4 == 3,
             has_fifo=seed % 4 == 1,
+            has_short_streaks=seed % 3 == 2,
             has_services=seed % 5 == 0,
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
@@ -290,7 +294,7 @@ class Simulation:
             client.pause_s, client.favoured = settings.client_pause_s, settings.favoured
             client.favoured += ("_create_block",) if settings.has_blocks else ()
             client.has_bursts, client.has_namespaces = settings.has_bursts, settings.has_namespaces
-            client.has_fifo = settings.has_fifo
+            client.has_fifo, client.has_short_streaks = settings.has_fifo, settings.has_short_streaks
         self.faults = Faults(
             settings.plan,
             timeline=self.timeline,
@@ -552,6 +556,7 @@ def simulate(
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
+            short_streaks() if simulation.settings.has_short_streaks else nullcontext(),
             slow_trees() if has_slow_trees else nullcontext(),
             mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):

@@ -19,7 +19,7 @@ def test_a_broken_worker_is_ejected_until_it_recovers(tmp_path: Path, seed: int)
         nodes, broken = simulation.nodes, simulation.workers[0]
 
         def blamed() -> set[int]:
-            return {sum(one.is_confirmed for one in ejected_workers(node.live.machine.view())) for node in nodes}
+            return {sum(one.is_proven for one in ejected_workers(node.live.machine.view())) for node in nodes}
 
         for node in nodes:
             node.start()

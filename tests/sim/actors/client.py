@@ -81,7 +81,7 @@ class SimClient(ChangeCalls):
         self.pause_s = PAUSE_S
         # The names of the methods that are chosen much more often than the others.
         self.favoured: tuple[str, ...] = ()
-        self.has_bursts = self.has_namespaces = self.has_fifo = False
+        self.has_bursts = self.has_namespaces = self.has_fifo = self.has_short_streaks = False
         self._nodes = nodes
         self._timeline = timeline
         self._network = network
@@ -124,6 +124,7 @@ class SimClient(ChangeCalls):
             (self._backfill, 1),
             (self._cancel_backfill, 1),
             (self._delete, 1),
+            (self._change_circuits, 3 * self.has_short_streaks),
         )
         choices = [call for call, weight in work for _ in range(weight)]
         choices += [getattr(self, name) for name in self.favoured for _ in range(12)]
@@ -203,9 +204,6 @@ class SimClient(ChangeCalls):
 
     def _may_use_fifo(self) -> bool:
         return self.has_fifo and self._has_level(levels.FIFO_JOBS)
-
-    def _has_level(self, level: int) -> bool:
-        return all(node.is_responsive and node.live.engine.machine.level >= level for node in self._nodes)
 
     def _maybe_make_error_step(self, record: JobRecord) -> None:
         """Gives the rule ANY_FAILED to every third job, while all nodes are at level 4."""

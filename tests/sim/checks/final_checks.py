@@ -318,7 +318,7 @@ def _check_confirmed(
             raise Violation(f"the completion of execution {done.execution} was confirmed and is not there: {row}")
     removed = {run.execution for run in ledger.runs if run.key in deleted}
     for execution, token in ledger.failures:
-        if execution in removed or (execution, token) in ledger.refused:
+        if execution in removed or (execution, token) in ledger.refused or (execution, token) in ledger.leases.spared:
             continue
         row = executions.get(execution)
         # An execution with a requested cancel ends as cancelled, without counting the failure.

@@ -13,6 +13,8 @@ class LeaseWatch:
         self._owners: dict[int, tuple[int, int]] = {}
         # By token, until a worker receives the lease: the handler and the tenant of each execution.
         self._undelivered: dict[int, dict[int, tuple[str, str]]] = {}
+        # The (execution, token) of the attempts that became snoozes while a breaker was open, which may spare failures.
+        self.spared: set[tuple[int, int]] = set()
 
     def granted(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
         row = rows.ExecutionRow.unpack(execution_row)
@@ -21,6 +23,10 @@ class LeaseWatch:
             raise Violation(f"two leases have the token {row.token}")
         settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message
         self._undelivered.setdefault(row.token, {})[execution] = settings.handler, settings.tenant
+
+    def snoozed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
+        if any(one.is_breaker for one in context.limits.circuits.described().values()):
+            self.spared.add((execution, rows.ExecutionRow.unpack(execution_row).token))
 
     def received(self, session: int, token: int, executions: dict[int, tuple[str, str]]) -> None:
         if (granted := self._undelivered.pop(token, None)) != executions:

@@ -358,6 +358,8 @@ class Witness:
                 self.history.fired(machine._context, execution, row)
                 continue
             self.on_execution_changed(machine._context, execution, value)
+            if status == ExecutionState.SNOOZED:
+                self.leases.snoozed(machine._context, execution, value)
             self.worker_groups.changed(machine._context, execution, old, value)
             if status in _OVER:
                 self.history.ended_ms.setdefault(execution, now_ms)

@@ -478,6 +478,7 @@ class SimNode:
             "Explain": self._explain.Explain,
             "put_limit": self._limits.PutLimit,
             "delete_limit": self._limits.DeleteLimit,
+            "close_circuits": self._limits.CloseCircuits,
             "backfill": self._backfills.CreateBackfill,
             "cancel_backfill": self._backfills.CancelBackfill,
             "cancel": self._jobs.CancelJob,

@@ -40,7 +40,8 @@ MAY_REMAIN = {
     "id counters and totals": "meta:backfills meta:interned meta:removed_executions meta:shared_attempts alerts:[ni]",
     "single rows about the cluster": (
         "meta:access_mode meta:lanes_by_namespace meta:*_of_level_ meta:leader_started meta:membership "
-        "meta:announced_member meta:retired_names meta:rewind meta:shard_owners meta:initial_budget meta:fifo"
+        "meta:announced_member meta:retired_names meta:rewind meta:shard_owners meta:initial_budget meta:fifo "
+        "meta:circuit_settings"
     ),
     "single rows of background work": (
         "meta:compacted meta:compaction_pass meta:repacked meta:max_executions meta:reclaimed_until meta:retention "
