@@ -56,6 +56,7 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     ),
     "WAITS_FOR_SIGNAL": lambda one: one.state == "SUSPENDED" and bool(one.family.wait.signal),
 }
+_OF_CIRCUIT = {"CIRCUIT_OPEN": outages.has_open_breaker, "HANDLER_PACED": outages.is_paced}
 
 
 def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
@@ -78,7 +79,7 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
 
 
 def _is_true(world: World, job: Job, response: Explanation) -> bool:
-    if is_slowed := {"CIRCUIT_OPEN": outages.is_open, "HANDLER_PACED": outages.tripped}.get(response.reason):
+    if is_slowed := _OF_CIRCUIT.get(response.reason):
         ahead = [one for one in world.model.executions() if f"behind execution {one.id}," in response.summary]
         return any(is_slowed(world, one) for one in ahead or (job, *job.unfinished))
     if response.reason == "WORKER_EJECTED":

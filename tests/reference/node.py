@@ -28,16 +28,17 @@ from raftsched.client.transport import channels
 from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop, tick_loop
 from raftsched.dispatch.pacing import Pacing
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import circuit_settings
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.raft.background import InlineBackground
 from raftsched.state.commands import bulk
 from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.dependencies import instances, work_queue
-from raftsched.state.rules.executions import failing_handlers
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
+from tests.sim.faults.streaks import changed_settings
 from tests.snapshots import write_snapshot
 from tests.unit.api.support import LocalCore
 
@@ -64,7 +65,8 @@ SMALL_SLICES = (
     (work_queue, "MAX_UNITS", 6),
     (instances, "INSTANCES_AT_ONCE", 1),
 )
-EARLY_TRIPS = ((failing_handlers, "MIN_FAILURES", 2), (failing_handlers, "MIN_FAILURES_WITHOUT_SUCCESS", 3))
+# This node has no leader that would send other numbers.
+SHORT_STREAKS = ((circuit_settings, "INITIAL", changed_settings(handler_streak=3, breaker_jobs=2)),)
 _MOST_ROUNDS = 5_000
 
 
@@ -240,7 +242,7 @@ class Wire:
 
 
 @contextmanager
-def reachable(path: Path, constants: tuple[tuple[Any, str, int], ...]) -> Iterator[Wire]:
+def reachable(path: Path, constants: tuple[tuple[Any, str, object], ...]) -> Iterator[Wire]:
     """Starts a node in the directory. `constants` lists the (module, name, value) to patch while it runs."""
     with ExitStack() as stack:
         loop = _Loop()

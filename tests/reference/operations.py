@@ -478,7 +478,7 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
     outcome = outcome or step.rng.choice((usual, usual, usual, *failures, *releases))
     # A failure stands in for an attempt that ends before it can report its wait. If a breaker spared it, it would show
     # as suspended during its backoff, which the model lacks.
-    if executions[0].must_suspend and (outcome != "failure" or world.breakers):
+    if executions[0].must_suspend and (outcome != "failure" or "circuit_breaker" in world.circuit_options.values()):
         outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
     ids = [one.id for one in executions]
@@ -508,7 +508,9 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
         else:
             failure.error, failure.permanent = "no such host", outcome == "permanent failure"
     was_open = {
-        one: outages.is_open(world, one) for one in executions if one.state == "RUNNING" and not one.spec.at_most_once
+        one: outages.has_open_breaker(world, one)
+        for one in executions
+        if one.state == "RUNNING" and not one.spec.at_most_once
     }
     world.node.apply(command)
     if outcome == "failure":
@@ -627,6 +629,8 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     searches.search: (10, "searches"),
     outages.switch_service: (8, "outages"),
     outages.switch_breaker: (5, "breakers"),
+    outages.switch_streaks: (2, "circuit commands"),
+    outages.close_circuits: (6, "circuit commands"),
     finish: (8, None),
     wait: (8, None),
     remove_history: (4, "retention"),

@@ -33,9 +33,9 @@ RULES = {
     14: "A job key has at most one job that has begun and one that waits, and each send reaches the right one.",
     15: "A wait for a result ends exactly when polling would.",
     16: "A journal has each call once. A handled failure is final, and progress resets the attempts.",
-    17: "An open breaker admits only probes, which cost no attempts. After an outage, all waiting work runs.",
+    17: "An open circuit admits only probes, which a breaker spares. After an outage, all waiting work runs.",
     18: "Replays and other runs of a job wait exactly while its overlap policy has no place for them.",
-    19: "An execution with `fifo` overtakes no other such execution that could start.",
+    19: "An execution with `fifo` overtakes no other such execution that could start, unless it is a probe.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -88,7 +88,7 @@ def handlers_with_work(world: World) -> set[str]:
     ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
     due = {job.spec.handler for job in world.model.due() if not job.recurs}
     waiting = [*world.model.due(), *(one for one in world.model.executions() if one.state == "WAITING")]
-    return (ready | due) - {one.spec.handler for one in waiting if outages.tripped(world, one)}
+    return (ready | due) - {one.spec.handler for one in waiting if outages.open_circuits(world, one)}
 
 
 def check_shares(world: World, taken: list[Execution]) -> None:
@@ -117,8 +117,8 @@ def check_fifo(world: World, taken: list[Execution]) -> None:
         spec = older.spec
         is_ready = spec.fifo and world.seen.executions[older.id].state == "PENDING"
         is_ready = is_ready and (older.deadline_ms is None or older.deadline_ms > world.model.now_ms)
-        if is_ready and not (spec.concurrency_key or outages.tripped(world, older)):
-            for one in taken:
+        if is_ready and not (spec.concurrency_key or outages.open_circuits(world, older)):
+            for one in [one for one in taken if not outages.open_circuits(world, one)]:
                 is_rival = one.spec.fifo and (one.spec.namespace, one.spec.tenant) == (spec.namespace, spec.tenant)
                 if is_rival and one.id > older.id and not is_tenant_full(spec, world.model.running(besides=older)):
                     raise RuleBroken(19, f"execution {one.id} has overtaken execution {older.id}")
@@ -140,17 +140,17 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
         return has_key and (any(spec.tenant for spec in own) or not is_tenant_full(one.spec, others))
 
     def is_behind_throttled(one: Execution) -> bool:
-        """Whether its concurrency key is kept for an older execution, which a limit or a circuit throttles."""
+        """Whether its concurrency key is kept for an older execution, which a limit throttles."""
         older = [it for it in executions if it.state == "WAITING" and it.id < one.id]
         ahead = [it for it in older if is_key_taken(one.spec, [it.spec])]
-        return any(is_blocked(it) or outages.tripped(world, it) for it in ahead)
+        return any(map(is_blocked, ahead))
 
     for one in filter(is_blocked, taken):
         if not may_borrow(one):
             raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
     for one in executions if len(taken) < asked else ():
         is_ready = one.state == "WAITING" and world.seen.executions[one.id].state == "PENDING"
-        is_ready = is_ready and not (outages.tripped(world, one) or is_behind_throttled(one))
+        is_ready = is_ready and not (outages.open_circuits(world, one) or is_behind_throttled(one))
         if is_ready and not is_blocked(one) and (one.deadline_ms is None or one.deadline_ms > world.model.now_ms):
             raise RuleBroken(13, f"execution {one.id} was not leased, though no limit is reached")
 
@@ -369,5 +369,6 @@ THEN: dict[Check, int] = {
     key_calls.keys_are_shown: 14,
     result_waits.waits_end_as_polls_do: 15,
     tree_calls.journals_are_shown: 16,
+    outages.limits_allow_circuits: 17,
     overlap_defers_executions: 18,
 }

@@ -5,12 +5,11 @@ from contextlib import AbstractContextManager
 
 import pytest
 
-from raftsched.state.rules.executions import failing_handlers
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import pausing
 from raftsched.state.scheduler.queues import Queues
 from raftsched.store import rows
-from tests.reference import trial
+from tests.reference import node, trial
 from tests.reference.operations import OPERATIONS
 from tests.sim.mutants import job_key_mutants, tree_mutants
 
@@ -35,19 +34,21 @@ SEEDS = {
     # Between them, these two give bulk actions each of the filters `text`, `payload_contains` and `key`.
     3003: "",
     3006: "",
-    # A handler is paced, and an open breaker spares a probe.
     4037: "search switch_breaker switch_service",
     # It has jobs that start at most once, and its bulk replay crosses the ids that restores have skipped.
     5013: "",
     # Fair shares would reorder the jobs that have `fifo`.
     6007: "",
+    7053: "close_circuits switch_streaks",
 }
+# The rare states that seeds must reach.
+REACHED = {4037: {"paced handler", "open breaker"}, 7053: {"open breaker", "spared probe"}}
 # Between them, these have workflows, calendars, deployments, trees, job keys, searches, outages and `fifo`.
 SHORT_SEEDS = (10, 1052, 2116, 4037, 6007)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
-FIRST_OUTAGE_MUTANT_SEED = 4_037
+FIRST_OUTAGE_MUTANT_SEED = 7_053
 
 
 @pytest.mark.parametrize(
@@ -57,6 +58,7 @@ def test_the_rules_hold_and_a_seed_draws_its_operations(seed: int) -> None:
     outcome = trial.run(seed)
     assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
     assert set(SEEDS[seed].split()) <= set(outcome.made)
+    assert REACHED.get(seed, set()) <= outcome.reached
 
 
 @pytest.mark.suite("short")
@@ -65,7 +67,7 @@ def test_every_operation_must_be_drawn_by_some_seed() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 17, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003])
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 17, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003, 7010])
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))
@@ -115,8 +117,9 @@ def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextMa
 
 @pytest.mark.soak
 def test_a_probe_that_costs_an_attempt_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(failing_handlers, "MAX_SPARING_MS", 0)
-    assert any(17 in trial.run(seed).faults for seed in range(FIRST_OUTAGE_MUTANT_SEED, 4_100))
+    ((_, _, settings),) = node.SHORT_STREAKS
+    monkeypatch.setattr(settings, "sparing_ms", 0)
+    assert any(17 in trial.run(seed).faults for seed in range(FIRST_OUTAGE_MUTANT_SEED, 7_200))
 
 
 def test_leaks_in_the_store_and_in_memory_are_named(monkeypatch: pytest.MonkeyPatch) -> None:

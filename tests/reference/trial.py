@@ -50,6 +50,8 @@ _AT_MOST_ONCE_CHANCES = {"at most once": 0.9}
 FIRST_AT_MOST_ONCE_SEED = 5_000
 _FIFO_CHANCES = {"fifo": 0.9}
 FIRST_FIFO_SEED = 6_000
+_CIRCUIT_CHANCES = {"circuit commands": 0.9}
+FIRST_CIRCUIT_SEED = 7_000
 # With an odd seed, ids leap before these steps, as they do at a restore.
 _RESTORED_AT = (12, 40)
 _MOST_RECOVERY_STEPS = 100
@@ -76,6 +78,8 @@ class Outcome:
     faults: dict[int, Fault] = field(default_factory=dict)
     # The number of steps of each operation.
     made: Counter[str] = field(default_factory=Counter)
+    # See `World.reached`.
+    reached: set[str] = field(default_factory=set)
 
 
 def features_of(seed: int) -> frozenset[str]:
@@ -87,6 +91,7 @@ def features_of(seed: int) -> frozenset[str]:
     chances = chances | _OUTAGE_CHANCES if seed >= FIRST_OUTAGE_SEED else chances
     chances = chances | _AT_MOST_ONCE_CHANCES if seed >= FIRST_AT_MOST_ONCE_SEED else chances
     chances = chances | _FIFO_CHANCES if seed >= FIRST_FIFO_SEED else chances
+    chances = chances | _CIRCUIT_CHANCES if seed >= FIRST_CIRCUIT_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
@@ -94,7 +99,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     """Runs the seed's steps with these numbers. A difference between the cluster and the model ends the trial."""
     features, outcome, steps = features_of(seed), Outcome(seed), []
     constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_SLICES * ("small steps" in features)
-    constants += node.EARLY_TRIPS * ("outages" in features)
+    constants += node.SHORT_STREAKS * ("outages" in features)
     namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
 
     def note(rule: int, text: str) -> None:
@@ -105,6 +110,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
         node.reachable(Path(directory), constants) as wire,
     ):
         world = World(wire, features)
+        outcome.reached = world.reached
         try:
             for number in numbers:
                 if seed % 2 and number in _RESTORED_AT:

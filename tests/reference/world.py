@@ -84,9 +84,12 @@ class World:
         # By handler: the number of consecutive leases that have passed over its waiting work.
         self.passed_over: dict[str, int] = {}
         self.served_handlers: set[str] = set()
-        # While the service is down, no attempt succeeds. `breakers` has the scope and name of each limit with one.
+        # While the service is down, no attempt succeeds.
         self.is_service_down = False
-        self.breakers: set[tuple[LimitScope, str]] = set()
+        # By the scope and name of a limit: "circuit_breaker" or "ignore_streaks".
+        self.circuit_options: dict[tuple[LimitScope, str], str] = {}
+        # The rare states that have occurred, so that a test can require them of a seed.
+        self.reached: set[str] = set()
         self.newest_record = 0
         self.requests: list[Request] = []
         # The (command, reason, job state) of each advice from `why` that has already been run.
