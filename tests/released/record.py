@@ -36,7 +36,6 @@ GOLDEN_TESTS = (
     "tests/unit/api/workflows/test_workflow_lifecycle.py",
     "tests/unit/client/tasks/test_rollouts.py",
     # These lease as a node does: for many workers at once, and by namespace and handler.
-    "tests/unit/dispatch/test_ejection.py",
     "tests/unit/dispatch/test_lease_planner.py",
     "tests/unit/dispatch/test_lone_jobs.py",
     "tests/unit/dispatch/test_placement.py",

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from raftsched.internal.v1.command_pb2 import CircuitSettings
@@ -255,8 +254,7 @@ class ApplyContext:
     def _review_keys(self) -> None:
         """Lets the concurrency keys follow the circuits that have opened or closed."""
         circuits, key_queues = self.limits.circuits, [ready.key_queues for ready in self.ready_queues()]
-        are_covered = partial(circuits.are_covered, wanted=circuits.switched)
-        shared = [key for one in key_queues if one for key in one.partly_covered(are_covered)]
+        shared = [key for one in key_queues if one for key in one.partly_covered(circuits.are_switched)]
         for one in key_queues:
             one.review(shared)
         circuits.switched.clear()

@@ -130,12 +130,16 @@ class Circuits:
             if any(map(wanted.__contains__, slots.values())):
                 yield from ((slots[one], own) for one, own in arrays.positions_by_value(ids) if slots[one] in wanted)
 
-    def are_covered(self, records: Records, wanted: Container[int] | None = None) -> Mask:
-        """Returns which READY records are under one of the `wanted` slots, by default under an open circuit."""
+    def are_switched(self, records: Records) -> Mask:
+        """Returns which READY records are under a circuit in `switched`."""
         found = np.zeros(len(records), np.bool_)
-        for _, own in self.covering(lambda name: arrays.ints(records[name]), self.open if wanted is None else wanted):
+        for _, own in self.covering(lambda name: arrays.ints(records[name]), self.switched):
             found[own] = True
         return found
+
+    def may_start(self, queue: int, handler: int, namespace: int, tenant: int) -> bool:
+        """Whether no open circuit covers a lane."""
+        return self.open.keys().isdisjoint(scopes.slots_over(queue, tenant, handler, namespace))
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's circuit admits now, or None unless it is open."""

@@ -14,7 +14,7 @@ merged to decide what is admitted.
 import struct
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import islice, pairwise
+from itertools import compress, islice, pairwise, starmap
 
 import numpy as np
 
@@ -30,14 +30,16 @@ WAITER = np.dtype([*lanes.ENTRY.descr, *(field for field in READY.descr if field
 WAITER_BYTES = WAITER.itemsize
 # Reads the queue, and the limit and rate of the key, from a WAITER.
 _TERMS = struct.Struct(">12xI9xII")
+# Reads its queue, handler, namespace and tenant.
+_LANE = struct.Struct(">12xIxII12xI")
 # A key queue admits no more than one lease can take, which bounds the work of a change.
 _MOST_ADMITTED = 4_000
 _SHORT_BYTES = 64 * WAITER_BYTES
 
 # Returns how many more executions a key admits, given the key, and the queue, limit and rate of its first execution.
 Capacity = Callable[[int, int, int, int], int]
-# Returns which of some waiters are stopped. None stands for a function that finds none.
-AreStopped = Callable[[Records], Mask] | None
+# Given a waiter's queue, handler, namespace and tenant, says that it is not stopped. None if no waiter is stopped.
+MayStart = Callable[[int, int, int, int], bool] | None
 
 
 class KeyQueues:
@@ -124,7 +126,7 @@ class KeyQueues:
         return bool(self._changed)
 
     def admit(
-        self, capacity: Capacity, newest_popped: Mapping[int, int], are_stopped: AreStopped, *, overtakes: bool
+        self, capacity: Capacity, newest_popped: Mapping[int, int], may_start: MayStart, *, overtakes: bool
     ) -> tuple[Records, Records]:
         """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now.
 
@@ -148,7 +150,7 @@ class KeyQueues:
                     del queues[key]
                     continue
                 others = [part for peer in elsewhere if (part := peer.get(key))] if elsewhere else ()
-                count = _count_admitted(key, waiters, others, capacity, are_stopped)
+                count = _count_admitted(key, waiters, others, capacity, may_start)
                 if count < size:
                     admitted[key] = count
                 after.append(waiters[: count * WAITER_BYTES])
@@ -290,19 +292,20 @@ def _without_overlap(before: bytes, after: lanes.Entries) -> tuple[bytes, lanes.
 
 
 def _count_admitted(
-    key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity, are_stopped: AreStopped
+    key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity, may_start: MayStart
 ) -> int:
     """Returns how many of the waiters have a place. `others` has the other parts of their key queue."""
     queue, limit, rate = _TERMS.unpack_from(waiters)
     if others:
         _, limit, rate = _TERMS.unpack_from(min(waiters, *others))
     size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LANE_FLAGS, rate))) * WAITER_BYTES
+    if may_start and size and (others or size < len(waiters)):
+        lanes_of = _LANE.iter_unpack(_leading([waiters, *others], _MOST_ADMITTED * WAITER_BYTES))
+        ends = compress(
+            range(WAITER_BYTES, (_MOST_ADMITTED + 1) * WAITER_BYTES, WAITER_BYTES), starmap(may_start, lanes_of)
+        )
+        size = max([size, *islice(ends, size // WAITER_BYTES)])
     leading = _leading([waiters, *others], size) if others else bytes(waiters[:size])
-    if are_stopped and size and (others or size < len(waiters)) and are_stopped(_unpack([leading])).any():
-        leading = _leading([waiters, *others], _MOST_ADMITTED * WAITER_BYTES)
-        free = (~are_stopped(_unpack([leading]))).nonzero()[0][: size // WAITER_BYTES]
-        size = max(size, (free.item(-1) + 1) * WAITER_BYTES) if len(free) else size
-        leading = leading[:size]
     count = _count_alike(leading) if len(leading) > WAITER_BYTES else len(leading) // WAITER_BYTES
     if not (others and count):
         return count

@@ -36,7 +36,7 @@ from raftsched.store.queues.ready_blocks import LANE_FLAGS
 _NEWEST, _SPREAD, _OLDEST = _TURNS = range(3)
 # These bound a probe's work: the tenants that it compares in each priority, the executions that it reads for each turn
 # or key, and the executions that a selection exchanges for one circuit.
-_MOST_TENANTS, _SAMPLED, _MOST_EXCHANGED = 1_024, 64, 64
+_MOST_TENANTS, _SAMPLED, _MOST_EXCHANGED = 1_024, 32, 64
 # Under a concurrency key with a limit of 1, a probe is one of this many first waiters.
 _MOST_BEHIND = 256
 # The fraction of the golden ratio, out of _ONE. Its multiples fill a range without leaving large gaps.

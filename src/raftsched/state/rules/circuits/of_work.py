@@ -8,8 +8,8 @@
 An open breaker also *spares* its failures, which then cost no attempts. It counts different jobs, so that a few bad
 jobs end as their retry policies say.
 
-Without a breaker, three kinds of failure do not count. The shell handler's jobs are unrelated commands, often on
-different hosts. Jobs with `fifo` must not be overtaken. And under the stopped clock of a test, where attempts take no
+Three kinds of failure begin no pace. The shell handler's jobs are unrelated commands, often on different
+hosts. Jobs with `fifo` must not be overtaken. And under the stopped clock of a test, where attempts take no
 time, an open circuit would stop all work.
 """
 
@@ -61,12 +61,12 @@ def note_failures(
             is_open = bool(circuit and circuit.opened_ms)
             if kind not in kinds or (not is_open and (is_explained or outweighed[kind][at])):
                 continue
-            has_breaker = limits.has_breaker(slot)
-            if has_breaker or (kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)):
+            may_pace = kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)
+            if (has_breaker := limits.has_breaker(slot)) or may_pace:
                 circuit = changed[slot] = circuit or Circuit()
                 leased = limits.leased(handler_slot(profile.handler)) + len(ended)
                 circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)
-                _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=kind == scopes.OF_HANDLER)
+                _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=may_pace)
                 is_explained |= bool(circuit.opened_ms)
                 is_young = context.now_ms - circuit.opened_ms < context.circuit_settings.sparing_ms
                 is_spared |= is_open and bool(circuit.is_proven) and is_young

@@ -10,7 +10,7 @@ from raftsched.model.jitter import mix64
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 from raftsched.state.results import CircuitsClosed
-from tests.unit.dispatch.circuits.fleet import Fleet, Worker, always, never
+from tests.unit.state.rules.circuits.fleet import Fleet, Worker, always, never
 from tests.unit.state.support.machines import QUEUE
 
 

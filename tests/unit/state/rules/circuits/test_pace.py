@@ -13,7 +13,7 @@ from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import CircuitsClosed
 from raftsched.state.scheduler import probes
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
-from tests.unit.dispatch.circuits.fleet import Fleet, always, never
+from tests.unit.state.rules.circuits.fleet import Fleet, always, never
 from tests.unit.state.support.machines import QUEUE
 
 

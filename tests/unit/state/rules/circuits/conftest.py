@@ -3,14 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.model import levels
-from tests.unit.dispatch.circuits.fleet import Fleet
+from tests.unit.state.rules.circuits.fleet import Fleet
 from tests.unit.state.support.machines import Node
-
-
-@pytest.fixture
-def node_level() -> int:
-    return levels.HIGHEST
 
 
 @pytest.fixture

@@ -151,7 +151,7 @@ class Fleet:
 
     @property
     def blamed(self) -> set[int]:
-        return {one.session for one in ejected_workers(self.node.machine.view()) if one.is_confirmed}
+        return {one.session for one in ejected_workers(self.node.machine.view()) if one.is_proven}
 
     @property
     def dead(self) -> int:

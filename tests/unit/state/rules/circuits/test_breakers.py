@@ -9,7 +9,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 from raftsched.state.scheduler import circuits
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
-from tests.unit.dispatch.circuits.fleet import Fleet, always, never
+from tests.unit.state.rules.circuits.fleet import Fleet, always, never
 from tests.unit.state.support.limits import delete
 from tests.unit.state.support.machines import QUEUE
 
@@ -29,7 +29,7 @@ def trip(fleet: Fleet, count: int = 60, tag: str = "", **settings: Any) -> None:
     fleet.fails = always
     fleet.send(count, tag, **settings)
     fleet.run(30, lambda: fleet.open)
-    assert all(one.is_breaker for one in fleet.open) and fleet.open
+    assert {one.is_breaker for one in fleet.open} == {True}
 
 
 @pytest.mark.parametrize(("scope", "name"), BREAKERS)
@@ -68,6 +68,13 @@ def test_a_few_bad_jobs_end_as_their_retry_policy_says(fleet: Fleet, count: int,
     fleet.send(count, "bad", max_attempts=attempts, initial_backoff_ms=1, max_backoff_ms=1)
     assert fleet.run(40, lambda: fleet.dead == count) == count * attempts
     assert fleet.dead == count
+
+
+def test_a_breaker_does_not_pace_exempt_jobs(fleet: Fleet) -> None:
+    fleet.put_limit(circuit_breaker=True)
+    fleet.add(slots=20)
+    fleet.send(20, "bad", fifo=True, max_attempts=8, initial_backoff_ms=1, max_backoff_ms=1)
+    assert (fleet.run(2), fleet.ever_open) == (160, False)
 
 
 def test_the_runs_of_one_schedule_open_no_breaker(fleet: Fleet) -> None:

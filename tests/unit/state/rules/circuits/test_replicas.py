@@ -11,7 +11,7 @@ from raftsched.model import levels
 from raftsched.state.scheduler import probes
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.soak import seeds
-from tests.unit.dispatch.circuits.fleet import Fleet, always, never
+from tests.unit.state.rules.circuits.fleet import Fleet, always, never
 from tests.unit.state.support.machines import QUEUE, Node
 
 

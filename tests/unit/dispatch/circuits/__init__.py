@@ -1,1 +1,0 @@
-"""Tests of state/rules/circuits/, which need the lease planner."""
