@@ -211,7 +211,7 @@ def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_m
     report = check(
         [account.accepted() for account in accounts],
         [
-            _dated(run, by_key.get(run.key), triggered)
+            _dated(_snoozed_if_spared(run, ledger), by_key.get(run.key), triggered)
             for run in ledger.runs
             if run.key in by_key or run.key not in ledger.jobs
         ],
@@ -225,6 +225,11 @@ def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_m
         shown = "\n".join(str(finding) for finding in report.findings[:8])
         raise Violation(f"{len(report.findings)} findings of the checker\n{shown}")
     return report
+
+
+def _snoozed_if_spared(run: Run, ledger: Ledger) -> Run:
+    """A failure that an open breaker has spared repeats its attempt, as a snooze does."""
+    return replace(run, snoozed=True) if (run.execution, run.token) in ledger.leases.spared else run
 
 
 def _dated(run: Run, account: Account | None, triggered: set[tuple[str, int]]) -> Run:
