@@ -1,5 +1,6 @@
 """The product agrees with its reference model for a few seeds, and a mutant is detected and reported."""
 
+import copy
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
@@ -117,8 +118,10 @@ def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextMa
 
 @pytest.mark.soak
 def test_a_probe_that_costs_an_attempt_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    ((_, _, settings),) = node.SHORT_STREAKS
-    monkeypatch.setattr(settings, "sparing_ms", 0)
+    ((module, name, settings),) = node.SHORT_STREAKS
+    mutant = copy.deepcopy(settings)
+    mutant.sparing_ms = 0
+    monkeypatch.setattr(node, "SHORT_STREAKS", ((module, name, mutant),))
     assert any(17 in trial.run(seed).faults for seed in range(FIRST_OUTAGE_MUTANT_SEED, 7_200))
 
 
