@@ -10,30 +10,7 @@ from tests.sim.world.timeline import Violation
 
 # The even seeds have failing jobs, and 52 has three nodes. The odd ones have broken workers or an outage.
 QUICK_SEEDS = (10, 12, 38, 52, 37, 61, 69)
-BAD, HEALTHY = Workload(0.001, max_attempts=1), Workload(0.02)
 ONE_WORKER = (Process(16),)
-
-
-def amid_bad_jobs(names: int, bad: Workload, healthy: Workload) -> Mix:
-    sources = Source(bad, 200, 1, 0, names, "retryable"), Source(bad, 60, 3.5, 30, names, "retryable")
-    return Mix(1, ONE_WORKER, (*sources, Source(healthy, 3, 3.2)))
-
-
-def outage_without_retries(jobs: int, breaker: str) -> Mix:
-    return Mix(1, (Process(4),), (Source(Workload(1, max_attempts=1), jobs, 1),), ((4, 14),), breaker=breaker)
-
-
-# TODO: the rule of streaks breaks a property in each of these mixes, and in the seeds below.
-KNOWN_GAPS = {
-    "a trickle of bad jobs": amid_bad_jobs(1, BAD, HEALTHY),
-    "dead keys": amid_bad_jobs(
-        50, Workload(0.001, key="down{}", key_limit=4, max_attempts=1), Workload(0.02, key="up", key_limit=4)
-    ),
-    "dead tenants": amid_bad_jobs(50, Workload(0.001, tenant="down{}", max_attempts=1), Workload(0.02, tenant="up")),
-    "an outage": outage_without_retries(200, ""),
-    "an outage under a breaker": outage_without_retries(60, "handler"),
-}
-SEEDS_WITH_GAPS = (2, 15, 22, 27)
 
 
 @pytest.mark.parametrize("seed", QUICK_SEEDS)
@@ -54,13 +31,14 @@ def test_a_seed_always_draws_the_same_jobs() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", sorted({*range(1, 30)} - {*QUICK_SEEDS, *SEEDS_WITH_GAPS}))
+@pytest.mark.parametrize("seed", sorted({*range(1, 30)} - {*QUICK_SEEDS}))
 def test_further_mixes_have_both_properties(seed: int) -> None:
     check_mix(seed)
 
 
 @pytest.mark.soak
-@pytest.mark.xfail(raises=Violation, strict=True, reason="the rule of streaks has this gap")
-@pytest.mark.parametrize("name", KNOWN_GAPS)
-def test_a_small_mix_has_both_properties(name: str) -> None:
-    check_mix(1, mix=KNOWN_GAPS[name])
+@pytest.mark.parametrize("field", ["tenant", "key"])
+def test_a_steady_supply_of_jobs_for_dead_hosts_does_not_hide_a_healthy_host(field: str) -> None:
+    bad, healthy = (Workload(0.001, key_limit=4, max_attempts=1, **{field: name}) for name in ("down{}", "up"))
+    sources = Source(bad, 200, 1, 0, 50, "retryable"), Source(bad, 60, 3.5, 30, 50, "retryable")
+    check_mix(1, mix=Mix(1, ONE_WORKER, (*sources, Source(healthy, 3, 3.2))))

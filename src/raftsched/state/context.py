@@ -68,6 +68,9 @@ class CircuitRules(Protocol):
     ) -> Iterator[tuple[int, int]]:
         """Yields the position and the backoff of each failure that an open breaker spares."""
 
+    def least_slot_ms(self, context: ApplyContext, failed: ExecutionBatch, /) -> Ints | int:
+        """Returns the least slot time for which each failure counts in the fair shares."""
+
     def on_heartbeat(self, context: ApplyContext, session: int, previous_ms: int, /) -> None: ...
 
     def on_session_end(self, context: ApplyContext, session: int, /) -> None: ...

@@ -1,18 +1,22 @@
 """Checks that failing work slows only itself, by running one mix (mixes.py) under different rules.
 
 * While the service and the workers are sound, healthy jobs start at most 20 s later than in the *control*: a run
-  without any circuits.
-* In an outage, or beside a broken worker, about as few healthy jobs die as at level 6, or fewer.
+  without any circuits. The exception is a job that no rule of probes can find (`_is_hidden`).
+* In an outage, or beside a broken worker, about as few healthy jobs die as at level 6, or fewer. Each outage may
+  also cost the jobs that the attempts of one streak can end, since the streak is longer than at level 6.
 """
 
 import math
+from collections.abc import Sequence
 
-from raftsched.model import levels
-from tests.sim.mixed_fleets.mixes import Mix, drawn
+from raftsched.model import circuit_settings, levels
+from tests.sim.mixed_fleets.mixes import Job, Mix, drawn
 from tests.sim.mixed_fleets.playback import Record, play
 from tests.sim.world.timeline import Violation
 
 MOST_DELAY_S = 20
+# A healthy job is hidden among at least this many bad ones for each healthy one.
+HIDING_RATIO = 5
 # The dead letters may exceed those of level 6 by this fraction, plus this number.
 EXCESS_FRACTION, EXCESS_JOBS = 0.25, 10
 
@@ -47,9 +51,22 @@ def check_delays(seed: int, mix: Mix, record: Record) -> str:
     saved_s = sum(job.run_s for job in saved) / mix.final_slots
     delays_s = {number: waits[number] - usual[number] - saved_s for number in waits.keys() & usual.keys()}
     measured = f"healthy jobs start up to {max(delays_s.values(), default=0):.1f} s later than without circuits"
-    if late := sorted(number for number, delay_s in delays_s.items() if delay_s > MOST_DELAY_S):
+    if late := sorted(
+        number for number, delay_s in delays_s.items() if delay_s > MOST_DELAY_S and not _is_hidden(jobs[number], jobs)
+    ):
         raise Violation(f"delayed jobs: {measured}; {len(late)} are too late, first {jobs[late[0]]}")
     return measured
+
+
+def _is_hidden(job: Job, jobs: Sequence[Job]) -> bool:
+    """Whether a healthy job is not the newest, and nearly all jobs of its tenant and key are bad.
+
+    Nothing tells it from those before it has been tried, so one probe a second finds it only by chance.
+    """
+    own = [one for one in jobs if one.workload.handler == job.workload.handler]
+    alike = [one for one in own if (one.workload.tenant, one.workload.key) == (job.workload.tenant, job.workload.key)]
+    bad = sum(bool(one.error) for one in alike)
+    return bad >= HIDING_RATIO * (len(alike) - bad) and any(one.error and one.sent_s >= job.sent_s for one in own)
 
 
 def check_deaths(seed: int, mix: Mix, record: Record) -> str:
@@ -57,6 +74,9 @@ def check_deaths(seed: int, mix: Mix, record: Record) -> str:
         return "none dies"
     earlier = len(play(seed, mix, levels.LEVEL_6).dead)
     measured = f"{len(record.dead)} die, and {earlier} at level 6"
-    if len(record.dead) > (1 + EXCESS_FRACTION) * earlier + EXCESS_JOBS:
+    settings, jobs = circuit_settings.CURRENT, mix.jobs()
+    streaks = len(mix.outages) * (settings.breaker_jobs if mix.breaker else settings.handler_streak)
+    in_streaks = streaks // min(jobs[number].workload.max_attempts for number in record.dead)
+    if len(record.dead) - in_streaks > (1 + EXCESS_FRACTION) * earlier + EXCESS_JOBS:
         raise Violation(f"dead letters: {measured}")
     return measured

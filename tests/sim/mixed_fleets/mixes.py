@@ -20,7 +20,6 @@ _PERIOD_S = 20
 # Three nodes cost three times as much, so they get fewer failures.
 _MOST_FAILURES, _MOST_BUSY_S = 2_500, 30
 _SEND_EVERY_S = 0.5
-_LARGE_BATCH = 100
 
 
 class Job(NamedTuple):
@@ -105,7 +104,7 @@ def drawn(seed: int) -> Mix:
     sources += [_healthy(rng, usual, slots) for _ in range(rng.randint(1, 2))]
     sources += [_failing(rng, usual, slots) for _ in range(rng.choice((0, 0, 1) if seed % 2 else (1, 2, 2, 3)))]
     nodes, failures = rng.choice((1, 1, 3)), sum(one.count * one.workload.max_attempts for one in sources if one.error)
-    mix = Mix(nodes if 3 * failures <= _MOST_FAILURES else 1, tuple(workers), (*sources, *_later_healthy_jobs(sources)))
+    mix = Mix(nodes if 3 * failures <= _MOST_FAILURES else 1, tuple(workers), tuple(sources))
     if seed % 2:
         return rng.choice((_with_outages, _with_outages, _with_broken_workers, _with_bad_release))(rng, mix)
     return _with_deployment(rng, mix, mix.workers) if rng.random() < 0.25 else mix
@@ -138,23 +137,6 @@ def _failing(rng: random.Random, usual: Workload, slots: int) -> Source:
         return replace(source, failing_fraction=rng.choice((0.33, 0.9, 1)))
     tenant, key = (name.replace("up", "down") for name in (usual.tenant, usual.key))
     return replace(source, workload=replace(workload, tenant=tenant, key=key))
-
-
-def _later_healthy_jobs(sources: Sequence[Source]) -> Iterator[Source]:
-    """Leaves out one case: a few healthy jobs amid a large batch of bad ones, with nothing healthy arriving later.
-
-    If those jobs share their tenant and key, and none has been tried, nothing tells them apart. Probes then find the
-    healthy ones only by chance, which is inherent in the rule. So such a mix gets a trickle of healthy jobs as well.
-    """
-    for batch in [one for one in sources if one.error and not one.over_s and one.count >= _LARGE_BATCH]:
-        handler, tenant, key = batch.workload.handler, batch.workload.tenant, batch.workload.key
-        own = [one for one in sources if one.workload.handler == handler]
-        alike = [job for one in own if (one.workload.tenant, one.workload.key) == (tenant, key) for job in one.jobs()]
-        bad_s = sorted(job.sent_s for job in alike if job.error)
-        is_amid = any(bad_s[0] <= job.sent_s <= bad_s[-1] for job in alike if not job.error)
-        if is_amid and not any(job.sent_s > bad_s[-1] for one in own for job in one.jobs() if not job.error):
-            yield Source(replace(batch.workload, run_s=0.02), 10, bad_s[-1], _PERIOD_S, batch.names)
-            return
 
 
 def _with_outages(rng: random.Random, mix: Mix) -> Mix:

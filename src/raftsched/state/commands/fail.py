@@ -104,7 +104,8 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
     )
     has_ended = ~np.array(report.still_runs)[positions]
     if stopped := leased.where(has_ended):
-        lease_blocks.end(context, stopped, run_times.lengths_ms(stopped, started_ms[has_ended], ended_ms[has_ended]))
+        run_ms = run_times.lengths_ms(stopped, started_ms[has_ended], ended_ms[has_ended])
+        lease_blocks.end(context, stopped, run_ms, context.circuit_rules.least_slot_ms(context, stopped))
     if len(stopped) < len(leased):
         stopping_handlers.end_leases(context, leased.where(~has_ended))
     is_snooze = np.array(report.snoozes)[positions]

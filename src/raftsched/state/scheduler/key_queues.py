@@ -173,6 +173,15 @@ class KeyQueues:
         """Returns the waiters of a key queue, without a copy."""
         return self._waiters[rank][key]
 
+    def heads(self, rank: int, most: int) -> Iterator[tuple[int, tuple[int, int, int, int], bytes]]:
+        """Yields each key of a rank in any order, or none if there are more than `most`.
+
+        A key comes with the queue, handler, namespace and tenant of its first waiter, and that waiter's entry.
+        """
+        if len(queues := self._waiters.get(rank, {})) <= most:
+            for key, waiters in queues.items():
+                yield key, _LANE.unpack_from(waiters), bytes(waiters[: lanes.ENTRY_BYTES])
+
     def partly_covered(self, are_covered: Callable[[Records], Mask]) -> list[int]:
         """Returns the keys whose admissions may change if the covered waiters are stopped, or are no longer."""
         has_peers = any(self.peers())

@@ -7,8 +7,11 @@ job that keeps the circuit open. So that execution is exchanged for one of these
 2. One of a series that spreads evenly over the tenants, and over the backlog of each.
 3. The oldest. Jobs that always need several attempts would otherwise never get to succeed.
 
-The first two turns prefer executions that have failed least. A probe obeys all limits and keys. It may overtake in a
-FIFO lane, but under a concurrency key with a limit of 1 it overtakes only executions that have failed more often.
+The first two turns prefer executions that have failed least. Among those, the second prefers the *sources* that are not
+in the streak, so that fifty dead hosts do not hide a healthy one. A source is a tenant with a concurrency key, if any.
+
+A probe obeys all limits and keys. It may overtake in a FIFO lane, but under a concurrency key with a limit of 1 it
+overtakes only executions that have failed more often.
 """
 
 from collections.abc import Sequence
@@ -31,12 +34,13 @@ from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.source import Source
 from raftsched.store import arrays
 from raftsched.store.arrays import Records
+from raftsched.store.queues.circuit_rows import Circuit, source_of
 from raftsched.store.queues.ready_blocks import LANE_FLAGS
 
 _NEWEST, _SPREAD, _OLDEST = _TURNS = range(3)
-# These bound a probe's work: the tenants that it compares in each priority, the executions that it reads for each turn
-# or key, and the executions that a selection exchanges for one circuit.
-_MOST_TENANTS, _SAMPLED, _MOST_EXCHANGED = 1_024, 32, 64
+# These bound a probe's work: the tenants and the keys that it compares in each priority, the executions that it reads
+# for each sample, and the executions that a selection exchanges for one circuit.
+_MOST_TENANTS, _MOST_KEYS, _SAMPLED, _MOST_EXCHANGED = 1_024, 2_048, 32, 64
 # Under a concurrency key with a limit of 1, a probe is one of this many first waiters.
 _MOST_BEHIND = 256
 # The fraction of the golden ratio, out of _ONE. Its multiples fill a range without leaving large gaps.
@@ -57,25 +61,27 @@ class Probes:
     def choose(self) -> None:
         """Exchanges the selected executions that are under an open circuit, or that an ejected worker gets."""
         records, circuits = self._source.read_records(self._selection.ids_by_turn()), self._allowance.circuits
-        if self._taker.may_probe:
-            self._exchange(records, Scope(), self._taker.probe_turn)
+        if self._taker.ejection:
+            self._exchange(records, Scope(), self._taker.ejection)
             return
         is_done = np.zeros(len(records), np.bool_)
         # The widest circuit has the most to choose from.
         for slot, own in reversed([*circuits.covering(lambda name: arrays.ints(records[name]), circuits.open)]):
             if len(left := own[~is_done[own]][:_MOST_EXCHANGED]):
-                self._exchange(records.take(left), Scope.of(slot), circuits.open[slot].turn)
+                self._exchange(records.take(left), Scope.of(slot), circuits.open[slot])
             is_done[own] = True
 
-    def _exchange(self, selected: Records, scope: Scope, turn: int) -> None:
-        source, left = self._source, len(selected)
+    def _exchange(self, selected: Records, scope: Scope, circuit: Circuit) -> None:
+        source, left, turn = self._source, len(selected), circuit.turn
         for at in range(left):
             self._spend(selected[at : at + 1], -1)
         source.deselect(self._selection, selected)
         if left > 1 and turn % len(_TURNS) == _OLDEST:
             turn += 1
-        sample = _sample(self._lanes(scope, turn), ENTRY_BYTES, turn)
-        candidates, taken = self._ranked([*sample, *selected["execution"].tolist()], turn), set[int]()
+        failed = set(circuit.sources if turn % len(_TURNS) == _SPREAD else ())
+        untried, found = self._lanes(scope, turn, failed)
+        sample = [*_sample(untried, ENTRY_BYTES, turn), *_sample(found, ENTRY_BYTES, turn)]
+        candidates, taken = self._ranked([*sample, *selected["execution"].tolist()], turn, failed), set[int]()
         for at in range(len(candidates)):
             if left and (record := candidates[at : at + 1])["execution"].item() not in taken and self._fits(record):
                 record = self._best_of_key(record, turn) if record["concurrency_key"].item() else record
@@ -84,9 +90,9 @@ class Probes:
                 taken.add(record["execution"].item())
                 left -= 1
 
-    def _lanes(self, scope: Scope, turn: int) -> list[Entries]:
-        """Returns the scope's lanes that can give an execution, by tenant."""
-        source, found = self._source, list[Entries]()
+    def _lanes(self, scope: Scope, turn: int, failed: set[int]) -> tuple[list[Entries], list[Entries]]:
+        """Returns entries of the sources beside the `failed` ones, if any, and the scope's lanes, in a fixed order."""
+        source, untried, found = self._source, list[Entries](), list[Entries]()
         start = {LAST: turn * _GOLDEN % _ONE * source.newest_tenant // _ONE, USED: 1}
         for queue in [one for one in self._queues if scope.queue in (0, one)]:
             for rank, ready in sorted(source.open_priorities(queue, self._allowance).items()):
@@ -101,19 +107,29 @@ class Probes:
                     window.include([scope.tenant])
                 else:
                     window.extend_to(_MOST_TENANTS)
-                by_tenant = sorted(zip([one.tenant for one in window.tenants], window.lanes, strict=True))
-                found += [entries for _, own in by_tenant for entries in sorted(own.values())]
-        return found
+                for tenant, own in sorted(zip([one.tenant for one in window.tenants], window.lanes, strict=True)):
+                    found += (ordered := sorted(own.values()))
+                    untried += ordered if failed and source_of(tenant, 0) not in failed else ()
+                groups = {(queue, one.handler_id, one.namespace_id) for one in {*ready.groups.values()} - foreign}
+                untried += sorted(
+                    entry
+                    for key, (*group, tenant), entry in source.key_queues.heads(rank, _MOST_KEYS if failed else 0)
+                    if tuple(group) in groups and scope.tenant in (0, tenant) and source_of(tenant, key) not in failed
+                )
+        return untried, found
 
-    def _ranked(self, ids: list[int], turn: int) -> Records:
+    def _ranked(self, ids: list[int], turn: int, failed: set[int]) -> Records:
         """Returns the READY records of the executions, the best probe first. Equals keep their order."""
         found = self._source.accounts.read(arrays.ints([*dict.fromkeys(ids)]))
+        records = self._source.read_records(found.ids)
         is_unfit = (found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES) & (not self._handlers.takes_large)
         if self._taker.may_probe:
             is_unfit |= ~self._taker.may_probe(found)
+        if turn % len(_TURNS) == _OLDEST:
+            return records.take(np.lexsort((found.ids, is_unfit)))
+        has_failed = [source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()]
         # A breaker's probes fail without being counted, so the time of the last lease decides among them.
-        ranks = (found.ids,) if turn % len(_TURNS) == _OLDEST else (found["leased_ms"], found["failures"])
-        return self._source.read_records(found.ids[np.lexsort((*ranks, is_unfit))])
+        return records.take(np.lexsort((has_failed, found["leased_ms"], found["failures"], is_unfit)))
 
     def _best_of_key(self, admitted: Records, turn: int) -> Records:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""
@@ -123,7 +139,7 @@ class Probes:
             ids = _ids(waiters[: _MOST_BEHIND * WAITER_BYTES], WAITER_BYTES)
         else:
             ids = _sample([waiters], WAITER_BYTES, turn)
-        found = self._ranked([*ids, admitted["execution"].item()], turn)
+        found = self._ranked([*ids, admitted["execution"].item()], turn, set())
         return found.compress(found[_LANE + _KEY] == admitted[_LANE + _KEY])[:1]
 
     def _fits(self, record: Records) -> bool:

@@ -11,6 +11,7 @@ from raftsched.state.scheduler.lanes import ENTRY
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.circuit_rows import Circuit
 
 
 class Taker(NamedTuple):
@@ -18,9 +19,9 @@ class Taker(NamedTuple):
 
     session: int
     prefetch: int = 0
-    # For the probe of an ejected worker (probes.py): a function that says which executions suit it, and its turn.
+    # For the probe of an ejected worker (probes.py): its circuit, and which executions suit it.
+    ejection: Circuit | None = None
     may_probe: Callable[[ExecutionBatch], Mask] | None = None
-    probe_turn: int = 0
 
 
 @dataclass(slots=True)

@@ -64,7 +64,7 @@ class Selector:
             self._left -= selection.size - before
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
-        if selection.parts and (self._allowance.circuits.open or self._taker.may_probe):
+        if selection.parts and (self._allowance.circuits.open or self._taker.ejection):
             self._choose_probes()
         if self._readmitted:
             self._source.key_queues.review(self._readmitted)

@@ -3,7 +3,7 @@
     META_WORK_CIRCUIT | slot i160 -> a Circuit
     META_WORKER_CIRCUIT | session u64 | hash of the pool's names -> those names, each followed by 0xFF; then a Circuit
 
-A Circuit is stored as its numbers, i64 each, and then its `jobs`.
+A Circuit is stored as its numbers, i64 each, then the number of its `jobs`, its `jobs` and its `sources`.
 """
 
 import hashlib
@@ -89,6 +89,8 @@ class Circuit:
 
     # The latest different jobs of the streak, oldest first.
     jobs: tuple[int, ...] = ()
+    # Likewise its sources, each a `source_of` a tenant and a concurrency key.
+    sources: tuple[int, ...] = ()
 
     @property
     def burst(self) -> int:
@@ -106,15 +108,20 @@ class Circuit:
     @classmethod
     def unpack(cls, value: bytes) -> "Circuit":
         circuit = cls(*_NUMBERS.unpack_from(value))
-        circuit.jobs = tuple(unpack_ids(value[_NUMBERS.size :]))
+        count, *listed = unpack_ids(value[_NUMBERS.size :])
+        circuit.jobs, circuit.sources = tuple(listed[:count]), tuple(listed[count:])
         return circuit
 
     def pack(self) -> bytes:
-        return _NUMBERS.pack(*_numbers_of(self)) + pack_ids(self.jobs)
+        return _NUMBERS.pack(*_numbers_of(self)) + pack_ids((len(self.jobs), *self.jobs, *self.sources))
 
 
 _NAMES = [one.name for one in fields(Circuit) if one.type is int]
 _NUMBERS, _numbers_of = struct.Struct(f">{len(_NAMES)}q"), attrgetter(*_NAMES)
+
+
+def source_of(tenant: int, concurrency_key: int) -> int:
+    return tenant << 32 | concurrency_key
 
 
 def work_key(slot: int) -> bytes:

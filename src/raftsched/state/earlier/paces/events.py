@@ -36,6 +36,10 @@ def on_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[
         yield counted[at], keyed_probes.set_aside(context, profile, probe, one.first_began_ms)
 
 
+def least_slot_ms(_context: ApplyContext, _failed: ExecutionBatch, /) -> int:
+    return 1
+
+
 def on_heartbeat(context: ApplyContext, session: int, _previous_ms: int, /) -> None:
     failing_handlers.on_heartbeat(context, session)
     outlier_detection.on_heartbeat(context, session)

@@ -44,6 +44,7 @@ def on_limits_changed(context: ApplyContext) -> list[int]:
 
 
 on_names_freed = of_work.remove_of_names
+least_slot_ms = of_work.least_slot_ms
 
 
 def take_probe(

@@ -30,6 +30,7 @@ from raftsched.state.scheduler import scopes
 from raftsched.state.scheduler.limits import handler_slot, owner_of
 from raftsched.state.scheduler.scopes import Scope
 from raftsched.store import arrays
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Circuit
 
@@ -52,8 +53,9 @@ def note_failures(
     limits, circuits, columns = context.limits, context.limits.circuits, context.catalog.columns(ended["profile"])
     kinds = scopes.KINDS if limits.breakers else (scopes.OF_HANDLER,)
     outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
+    attempts = streaks.attempts_of(ended, columns)
     changed, spared = dict[int, Circuit](), []
-    for at, (attempt, profile, failure) in enumerate(zip(streaks.attempts_of(ended), profiles, details, strict=True)):
+    for at, (attempt, profile, failure) in enumerate(zip(attempts, profiles, details, strict=True)):
         is_explained, is_spared = is_ejected[at], False
         slots = scopes.slots_over(profile.queue, tenants[at], profile.handler, profile.namespace)
         for kind, slot in zip(scopes.KINDS, slots, strict=True) if may_be_outage(profile, failure) else ():
@@ -104,6 +106,20 @@ def _add_failure(
         circuit.is_proven = 1
     elif may_pace and not circuit.opened_ms and streaks.is_long(settings, circuit, settings.handler_streak):
         streaks.probe_every(circuit, settings.handler_probe_ms, now_ms)
+
+
+def least_slot_ms(context: ApplyContext, failed: ExecutionBatch) -> Ints | int:
+    """Makes the bad jobs that drain after a false alarm as costly as probes, which are an interval apart.
+
+    Failures are so short that each of sixty dead tenants would otherwise get a hundred starts for one of a healthy one.
+    """
+    if not (circuits := context.limits.circuits).by_slot:
+        return 1
+    found = np.ones(len(failed), np.int64)
+    for slot, own in circuits.covering(context.catalog.columns(failed["profile"]).__getitem__, circuits.by_slot):
+        if context.now_ms < circuits.by_slot[slot].wary_until_ms and circuits.by_slot[slot].false_alarms:
+            found[own] = context.circuit_settings.handler_probe_ms
+    return found
 
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:

@@ -40,12 +40,13 @@ _UNCLAIMED_MS = 500
 def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
     """Counts failures against their workers. Returns for each whether its worker is now ejected."""
     workers, settings, now_ms = context.worker_circuits, context.circuit_settings, context.now_ms
-    profiles, sessions = context.catalog.columns(ended["profile"]).settings(), ended["session"].tolist()
+    columns = context.catalog.columns(ended["profile"])
+    profiles, sessions = columns.settings(), ended["session"].tolist()
     pools = [HandlerPool(one.source.queue, one.source.handler) for one in profiles]
     succeeded = np.concatenate([ended.ids[:0], *(_circuit_ids(context, one) for one in context.succeeded)])
     outweighed = streaks.outweighed(settings, _circuit_ids(context, ended), succeeded)
     changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), set[HandlerPool]()
-    for at, attempt in enumerate(streaks.attempts_of(ended)):
+    for at, attempt in enumerate(streaks.attempts_of(ended, columns)):
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
         if circuit and circuit.opened_ms:
             circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
@@ -111,7 +112,7 @@ def take_probe(
     if content_at(circuit, context.now_ms) < EXECUTION:
         return None
     may_probe = partial(_may_probe, context, handlers, bool(circuit.is_proven))
-    selection = ready.select([queue], 1, handlers, Taker(session, probe_turn=circuit.turn, may_probe=may_probe))
+    selection = ready.select([queue], 1, handlers, Taker(session, ejection=circuit, may_probe=may_probe))
     circuit.content, circuit.at_ms, circuit.turn = 0, context.now_ms, circuit.turn + 1
     context.worker_circuits.put(session, pool, circuit)
     if not selection.parts:

@@ -12,14 +12,17 @@ from typing import NamedTuple
 import numpy as np
 
 from raftsched.internal.v1.command_pb2 import CircuitSettings
+from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.circuit_rows import Circuit
+from raftsched.store.queues.circuit_rows import Circuit, source_of
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
 
 # No streak reaches the length that this many false alarms need.
 _MOST_FALSE_ALARMS = 16
+# A circuit's row lists this many sources at most.
+_MOST_SOURCES = 1_000
 
 
 class Attempt(NamedTuple):
@@ -27,6 +30,7 @@ class Attempt(NamedTuple):
     job: int
     leased_ms: int
     started_ms: int
+    source: int
 
 
 def starts_ms(ended: ExecutionBatch) -> Ints:
@@ -34,8 +38,9 @@ def starts_ms(ended: ExecutionBatch) -> Ints:
     return np.maximum(ended["started_ms"], ended["leased_ms"])
 
 
-def attempts_of(ended: ExecutionBatch) -> list[Attempt]:
-    return [*map(Attempt, *map(np.ndarray.tolist, (ended.ids, ended["job"], ended["leased_ms"], starts_ms(ended))))]
+def attempts_of(ended: ExecutionBatch, columns: ProfileColumns) -> list[Attempt]:
+    own = map(np.ndarray.tolist, (ended.ids, ended["job"], ended["leased_ms"], starts_ms(ended)))
+    return [*map(Attempt, *own, map(source_of, columns["tenant"].tolist(), columns["concurrency_key"].tolist()))]
 
 
 def outweighed(settings: CircuitSettings, failed: Ints, succeeded: Ints) -> list[bool]:
@@ -60,6 +65,8 @@ def add_failure(settings: CircuitSettings, circuit: Circuit, attempt: Attempt, n
     circuit.streak += 1
     if attempt.job not in circuit.jobs:
         circuit.jobs = (*circuit.jobs, attempt.job)[-settings.breaker_jobs :]
+    if attempt.source not in circuit.sources:
+        circuit.sources = (*circuit.sources, attempt.source)[-_MOST_SOURCES:]
     circuit.execution = attempt.execution
     circuit.failing_ms = max(now_ms - attempt.leased_ms, circuit.failing_ms * 3 // 4)
     circuit.expires_ms = now_ms + (settings.proven_idle_ms if circuit.is_proven else settings.idle_ms)
@@ -83,6 +90,7 @@ def add_successes(settings: CircuitSettings, circuit: Circuit, started_ms: Ints,
         circuit.false_alarms = circuit.false_alarms if circuit.trial_successes else 0
     circuit.streak = 0 if is_recent else max(0, circuit.streak - settings.success_weight * len(started_ms))
     circuit.jobs = circuit.jobs[-circuit.streak :] if circuit.streak else ()
+    circuit.sources = circuit.sources[-circuit.streak :] if circuit.streak else ()
     return bool(circuit.streak or (circuit.false_alarms and now_ms < circuit.wary_until_ms))
 
 

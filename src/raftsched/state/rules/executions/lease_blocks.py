@@ -100,12 +100,12 @@ def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
     _remove_from(context, [key], np.zeros(len(ended), np.int64), ended)
 
 
-def end(context: ApplyContext, ended: ExecutionBatch, run_ms: Ints | None = None) -> None:
+def end(context: ApplyContext, ended: ExecutionBatch, run_ms: Ints | None = None, least_ms: Ints | int = 1) -> None:
     """Removes executions of any leases from their lease blocks. Pass their records from before the end of the lease.
 
-    `run_ms` has their run times, if their workers have reported them.
+    `run_ms` has their run times, if their workers have reported them. The fair shares charge at least `least_ms`.
     """
-    context.accounts.settle(ended, run_ms, context.now_ms)
+    context.accounts.settle(ended, run_ms, context.now_ms, least_ms)
     end_unsettled(context, ended)
 
 

@@ -228,11 +228,12 @@ class Accounts:
         if self._counted and (stopped := _as_running(handlers)):
             self.settle(stopped, None, now_ms)
 
-    def settle(self, ended: ExecutionBatch, run_ms: Ints | None, now_ms: int) -> None:
+    def settle(self, ended: ExecutionBatch, run_ms: Ints | None, now_ms: int, least_ms: Ints | int = 1) -> None:
         """Corrects the charges of executions that are about to leave their lease blocks.
 
         `run_ms` has the run times that their workers reported. Without a report, only RUNNING executions have used any
         time. Unless its worker prefetches, an execution has also held its slot for the round trips around its run.
+        Each execution that has run counts for at least `least_ms`.
         """
         if not self._counted:
             return
@@ -246,7 +247,7 @@ class Accounts:
                 used_ms = np.minimum(used_ms, run_ms + _MOST_OVERHEAD_MS)
                 used_ms = np.where(self.pools.prefetches(ended["session"]), run_ms, used_ms)
             has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
-            used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
+            used = np.minimum(np.maximum(used_ms, least_ms), LONGEST_MS) * has_run * PER_MS
             self._settle(ByAccount(self._paths(resource, ended)), is_running, has_run, used)
         self._counts_for -= len(ended)
         if self._counts_for <= 0 and not self.table:

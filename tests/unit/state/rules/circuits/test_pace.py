@@ -101,6 +101,20 @@ def test_new_jobs_behind_bad_ones_start_soon(fleet: Fleet, bad: dict[str, Any], 
     assert fleet.succeeded["good"] == 10
 
 
+@pytest.mark.parametrize("field", ["tenant", "concurrency_key"])
+def test_newer_jobs_of_dead_hosts_do_not_hide_a_healthy_host(fleet: Fleet, field: str) -> None:
+    def of_host(name: str) -> dict[str, Any]:
+        return {field: name, "max_attempts": 1, "concurrency_limit": 20 * (field != "tenant")}
+
+    for number in range(25):
+        fleet.send(4, "bad", **of_host(f"dead-{number}"))
+    pace(fleet, 1)
+    for name in [*(f"dead-{number}" for number in range(12)), "up", *(f"dead-{number}" for number in range(12, 25))]:
+        fleet.send(1 if name == "up" else 15, "good" if name == "up" else "bad", **of_host(name))
+    fleet.run(2.2)
+    assert fleet.starts("good")
+
+
 def test_probes_find_one_healthy_tenant_among_more_than_they_compare(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,6 +159,16 @@ def test_after_a_false_alarm_the_streak_is_four_times_as_long_for_a_minute(fleet
     fleet.run(5, lambda: not fleet.open)
     fleet.skip(60_000)
     assert fleet.run(5, lambda: fleet.open) <= 100
+
+
+def test_after_a_false_alarm_dead_tenants_do_not_crowd_out_a_healthy_one(fleet: Fleet) -> None:
+    fleet.add(slots=10)
+    fleet.step_ms, fleet.run_ms = 20, 400
+    fleet.send(600, "bad", tenants=[f"t{number}" for number in range(60)], max_attempts=10)
+    fleet.run(1, lambda: fleet.open)
+    fleet.send(6, "good", tenant="acme")
+    fleet.run(4, lambda: len(fleet.starts("good")) == 6)
+    assert len(fleet.starts("good")) == 6
 
 
 def test_probes_that_keep_running_admit_more(fleet: Fleet) -> None:
