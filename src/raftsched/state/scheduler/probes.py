@@ -129,7 +129,7 @@ class Probes:
             return records.take(np.lexsort((found.ids, is_unfit)))
         has_failed = [source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()]
         # A breaker's probes fail without being counted, so the time of the last lease decides among them.
-        return records.take(np.lexsort((has_failed, found["leased_ms"], found["failures"], is_unfit)))
+        return records.take(np.lexsort((np.array(has_failed), found["leased_ms"], found["failures"], is_unfit)))
 
     def _best_of_key(self, admitted: Records, turn: int) -> Records:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""
