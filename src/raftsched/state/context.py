@@ -63,6 +63,9 @@ class CircuitRules(Protocol):
 
     def on_successes(self, context: ApplyContext, succeeded: ExecutionBatch, /) -> None: ...
 
+    def on_snoozes(self, context: ApplyContext, snoozed: ExecutionBatch, /) -> None:
+        """Takes the attempts whose handlers have snoozed or begun to wait."""
+
     def on_failures(
         self, context: ApplyContext, ended: ExecutionBatch, details: Sequence[Any], /
     ) -> Iterator[tuple[int, int]]:
@@ -292,11 +295,14 @@ class ApplyContext:
         if self._uses_round_robin:
             return unless_migrated(MigratingReadyQueue(*shared))
         ready = ReadyQueue(*shared)
-        ready.selector = self._selector
+        ready.selector, ready.statuses = self._selector, self._read_statuses
         ready.key_queues.peers = lambda: [
             other.key_queues for other in (self.ready, *self.suspects.ready_queues()) if other.suspicion != suspicion
         ]
         return ready
+
+    def _read_statuses(self, ids: Ints) -> Ints:
+        return self.executions.statuses(ids)
 
     def _read_executions(self, ids: Ints) -> ExecutionBatch:
         return self.executions.read(ids)

@@ -7,6 +7,7 @@ a lease exhausts a limit, the slots that its lanes have won are divided again am
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import NamedTuple
 
 import numpy as np
@@ -33,6 +34,8 @@ class _Scope(NamedTuple):
     # The positions of the limited lanes, limit after limit, and the position of each one's limit.
     lanes: Ints
     limit: Ints
+    # Returns the ids of any lanes, as in `ids`.
+    ids_of: Callable[[Lanes], Ints]
 
     def sums(self, counts: Ints) -> Ints:
         return np.add.reduceat(counts[self.lanes], arrays.run_starts(self.limit))
@@ -60,8 +63,10 @@ class LimitedLanes:
         for scope in self._scopes:
             if np.count_nonzero(is_exhausted := scope.sums(counts) >= scope.capacity):
                 elsewhere = None
-                if self._reservations and scope.resource != Resource.RATE:
-                    elsewhere = self._reservations.lanes_elsewhere(scope.resource, scope.ids[is_exhausted])
+                if self._reservations:
+                    elsewhere = self._reservations.lanes_elsewhere(
+                        scope.resource, scope.ids[is_exhausted], scope.ids_of
+                    )
                 self._divisions += self._divide(scope, is_exhausted, supply, counts, elsewhere)
                 divided = scope.lanes[is_exhausted[scope.limit]]
                 supply[divided] = counts[divided]
@@ -98,7 +103,7 @@ class LimitedLanes:
         lanes, supply = self._lanes.take(own), supply[own]
         if elsewhere:
             lanes = Lanes._make(map(np.concatenate, zip(lanes, elsewhere, strict=True)))
-            ledger = ids.searchsorted(getattr(lanes, scope.resource.name.lower()))
+            ledger = ids.searchsorted(scope.ids_of(lanes))
             order = np.lexsort((lanes.oldest, lanes.tenant, lanes.rank, lanes.queue, ledger))
             own = np.append(own, np.full(len(elsewhere.ready), -1))[order]
             lanes, ledger, supply = lanes.take(order), ledger[order], np.append(supply, elsewhere.ready)[order]
@@ -117,21 +122,26 @@ class LimitedLanes:
         return [(division, own)]
 
     def _find_scopes(self) -> Iterator[_Scope]:
-        lanes = self._lanes
-        circuits, columns = self._allowance.circuits, partial(getattr, lanes)
+        circuits, columns = self._allowance.circuits, partial(getattr, self._lanes)
         for kind in filter(circuits.kinds.__contains__, scopes.KINDS) if circuits.open else ():
-            ids = scopes.ids_of(kind, columns)
-            yield from self._scope(Resource.RATE, ids, scopes.slots_by_id(kind, columns, ids).__getitem__)
-        yield from self._scope(Resource.HANDLER, lanes.handler, handler_slot)
-        yield from self._scope(Resource.TENANT, lanes.tenant, tenant_slot)
-        yield from self._scope(Resource.QUEUE, lanes.queue, queue_slot)
+            slots = scopes.slots_by_id(kind, columns, scopes.ids_of(kind, columns))
+            yield from self._scope(Resource.RATE, partial(_circuit_ids, kind), slots.__getitem__)
+        yield from self._scope(Resource.HANDLER, attrgetter("handler"), handler_slot)
+        yield from self._scope(Resource.TENANT, attrgetter("tenant"), tenant_slot)
+        yield from self._scope(Resource.QUEUE, attrgetter("queue"), queue_slot)
 
-    def _scope(self, resource: Resource, ids: Ints, slot_of: Callable[[int], int]) -> Iterator[_Scope]:
-        allowance = self._allowance
+    def _scope(
+        self, resource: Resource, ids_of: Callable[[Lanes], Ints], slot_of: Callable[[int], int]
+    ) -> Iterator[_Scope]:
+        allowance, ids = self._allowance, ids_of(self._lanes)
         limited = arrays.distinct(ids).tolist()
         if not (resource == Resource.TENANT and allowance.has_default):
             limited = [one for one in limited if slot_of(one) in allowance.limited]
         if slots := [*map(slot_of, limited)]:
             (lanes,) = arrays.is_among(ids, arrays.ints(limited)).nonzero()
             lanes, capacity = lanes[ids[lanes].argsort(kind="stable")], arrays.ints([*map(allowance.left, slots)])
-            yield _Scope(resource, arrays.ints(limited), slots, capacity, lanes, runs_of(ids[lanes])[1])
+            yield _Scope(resource, arrays.ints(limited), slots, capacity, lanes, runs_of(ids[lanes])[1], ids_of)
+
+
+def _circuit_ids(kind: int, lanes: Lanes) -> Ints:
+    return scopes.ids_of(kind, partial(getattr, lanes))

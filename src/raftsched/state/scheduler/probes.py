@@ -7,8 +7,9 @@ job that keeps the circuit open. So that execution is exchanged for one of these
 2. One of a series that spreads evenly over the tenants, and over the backlog of each.
 3. The oldest. Jobs that always need several attempts would otherwise never get to succeed.
 
-The first two turns prefer executions that have failed least. Among those, the second prefers the *sources* that are not
-in the streak, so that fifty dead hosts do not hide a healthy one. A source is a tenant with a concurrency key, if any.
+The first two turns prefer executions that have failed least, and then those whose previous run, if any, has succeeded.
+The second also prefers the *sources* that are not in the streak, so that fifty dead hosts do not hide a healthy one. A
+source is a tenant with a concurrency key, if any.
 
 A probe obeys all limits and keys. It may overtake in a FIFO lane, but under a concurrency key with a limit of 1 it
 overtakes only executions that have failed more often.
@@ -22,6 +23,7 @@ import numpy as np
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.candidates import Window
@@ -127,9 +129,10 @@ class Probes:
             is_unfit |= ~self._taker.may_probe(found)
         if turn % len(_TURNS) == _OLDEST:
             return records.take(np.lexsort((found.ids, is_unfit)))
-        has_failed = [source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()]
+        has_failed = np.isin(self._source.statuses(found["previous"]), (0, ExecutionState.SUCCEEDED), invert=True)
+        has_failed |= np.array([source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()])
         # A breaker's probes fail without being counted, so the time of the last lease decides among them.
-        return records.take(np.lexsort((np.array(has_failed), found["leased_ms"], found["failures"], is_unfit)))
+        return records.take(np.lexsort((has_failed, found["leased_ms"], found["failures"], is_unfit)))
 
     def _best_of_key(self, admitted: Records, turn: int) -> Records:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""

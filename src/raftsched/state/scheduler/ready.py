@@ -2,7 +2,7 @@
 
 import struct
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import filterfalse, islice
 
@@ -72,6 +72,8 @@ class ReadyQueue:
         self.suspicion = suspicion
         # ApplyContext sets the class of its level.
         self.selector = Selector
+        # ApplyContext also sets this. It returns the status of each execution, or 0 if that does not exist.
+        self.statuses: Callable[[Ints], Ints]
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()

@@ -5,7 +5,7 @@ long jobs would soon hold them all. So a limit is also divided among the lanes t
 that those workers have a free slot. The places that these lanes win are *reserved*: the lease leaves them free.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 import numpy as np
@@ -44,7 +44,7 @@ class Reservations:
         # The slots (limits.py) with reserved places. The allowance counts those as spent.
         self.slots: list[int] = []
 
-    def lanes_elsewhere(self, resource: Resource, ids: Ints) -> Lanes | None:
+    def lanes_elsewhere(self, resource: Resource, ids: Ints, ids_of: Callable[[Lanes], Ints]) -> Lanes | None:
         """Returns the lanes under these limits that this lease cannot serve, and that a worker with room can."""
         wanted = set(ids[self._may_reserve(resource, ids)].tolist())
         windows, left = [], _MOST_TENANTS
@@ -54,7 +54,12 @@ class Reservations:
                     if (window := self._window(resource, wanted, name, rank, ready)) and window.tenants:
                         windows.append(window)
                         left -= len(window.tenants)
-        return Candidates(windows, self._allowance).lanes if windows else None
+        if not windows:
+            return None
+        lanes = Candidates(windows, self._allowance).lanes
+        # The windows of circuits, whose resource is RATE, have other lanes too.
+        (covered,) = arrays.is_among(ids_of(lanes), arrays.ints(sorted(wanted))).nonzero()
+        return lanes.take(covered) if len(covered) else None
 
     def waiters_elsewhere(self, waiters: Records) -> Mask:
         """Returns the admitted waiters of keys (key_queues.py) that a worker with room can run."""

@@ -1,6 +1,6 @@
 """Names the parts of ReadyQueue that a selection uses. ready.py documents them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from raftsched.model.handler_sets import HandlerSet
@@ -19,6 +19,7 @@ class Source(Protocol):
     accounts: Accounts
     cursors: Cursors
     key_queues: KeyQueues
+    statuses: Callable[[Ints], Ints]
 
     @property
     def newest_tenant(self) -> int: ...

@@ -24,6 +24,10 @@ def on_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     failing_handlers.count_successes(context, succeeded)
 
 
+def on_snoozes(_context: ApplyContext, _snoozed: ExecutionBatch, /) -> None:
+    """A snooze counts in no streak."""
+
+
 def on_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Iterator[tuple[int, int]]:
     if not (counted := stray_failures.counted(context, ended)):
         return

@@ -34,6 +34,9 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Circuit
 
+# A heartbeat looks for survivors in this many lease blocks. Each probe has its own, and may take minutes to survive.
+_SEARCHED_BLOCKS = 512
+
 
 def may_be_outage(settings: Profile, failure: Failure) -> bool:
     """Whether an error is neither permanent nor caused by a child job, whether or not attempts are left."""
@@ -139,7 +142,7 @@ def on_heartbeat(context: ApplyContext, session: int, previous_ms: int) -> None:
     The circuit stays open, because the service may only have begun to hang.
     """
     circuits, settings = context.limits.circuits, context.circuit_settings
-    if not (blocks := lease_blocks.newest(context, session)):
+    if not (blocks := lease_blocks.newest(context, session, _SEARCHED_BLOCKS)):
         return
     columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
     counts = arrays.ints([count for block in blocks for count in block.profiles.values()])

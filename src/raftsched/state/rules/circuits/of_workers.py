@@ -13,6 +13,7 @@ A broken worker fails fast, so it always has free slots, and would get most of t
 
 from collections.abc import Sequence
 from functools import partial
+from heapq import nsmallest
 
 import numpy as np
 
@@ -35,6 +36,8 @@ MAX_CIRCUITS = 20_000
 # An ejected worker gets the probe of a paced handler or an open breaker only if the other workers have left it for this
 # long. Several broken workers would otherwise fail all those probes.
 _UNCLAIMED_MS = 500
+# Before an ejection, this many of the pool's workers are searched for survivors: those with the shortest streaks.
+_MOST_SEARCHED = 16
 
 
 def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
@@ -61,6 +64,8 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
         streaks.add_failure(settings, circuit, attempt, now_ms)
     for place, circuit in changed.items():
         workers.put(*place, circuit)
+    for pool in sorted({pool for (_, pool), circuit in changed.items() if _may_eject(context, circuit)}):
+        _end_streaks_of_busy_workers(context, pool)
     peers = _Peers(context)
     for (session, pool), circuit in changed.items():
         if _has_streak(context, circuit) and workers.all.count < MAX_CIRCUITS and peers.can_replace(session, pool):
@@ -94,9 +99,7 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
         if was_rewound or circuit.expires_ms <= now_ms or pool.queue not in context.sessions[session].queues:
             workers.put(session, pool, None)
         elif circuit.opened_ms and not _readmit_if_alone(context, _Peers(context), session, pool):
-            until_ms = now_ms - streaks.survival_ms(settings, circuit)
-            if leased_ms := [one for one in _lease_times_ms(context, session, pool) if one <= until_ms]:
-                _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
+            _add_survivors(context, session, pool, circuit, streaks.survival_ms(settings, circuit))
 
 
 def remove(context: ApplyContext, places: Sequence[tuple[int, HandlerPool]]) -> None:
@@ -143,6 +146,21 @@ def _has_streak(context: ApplyContext, circuit: Circuit | None) -> bool:
     return bool(circuit.opened_ms) or streaks.is_long(settings, circuit, settings.worker_streak)
 
 
+def _may_eject(context: ApplyContext, circuit: Circuit) -> bool:
+    return not circuit.opened_ms and _has_streak(context, circuit)
+
+
+def _end_streaks_of_busy_workers(context: ApplyContext, pool: HandlerPool) -> None:
+    """If jobs are long and bad inputs fail at once, healthy workers have streaks too. Their survivors end those.
+
+    A survivor needs no least age here, since a broken worker could fail the whole backlog meanwhile.
+    """
+    circuits, factor = context.worker_circuits.all.by_pool[pool], context.circuit_settings.survival_factor
+    ranked = [(circuit.streak, session) for session, circuit in circuits.items() if _may_eject(context, circuit)]
+    for _, session in nsmallest(_MOST_SEARCHED, ranked):
+        _add_survivors(context, session, pool, circuits[session], factor * max(1, circuits[session].failing_ms))
+
+
 class _Peers:
     """Finds workers without a streak. It caches its results, so it is valid until a streak changes."""
 
@@ -181,6 +199,18 @@ def _add_successes(context: ApplyContext, session: int, pool: HandlerPool, circu
     context.worker_circuits.put(session, pool, circuit if is_kept and circuit.is_proven == was_proven else None)
 
 
+def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, age_ms: int) -> None:
+    """Counts the unfinished attempts that were leased during the streak, and have this age, as successes."""
+    leased_ms = [
+        block.leased_ms
+        for block in lease_blocks.newest(context, session)
+        if circuit.began_ms <= block.leased_ms <= context.now_ms - age_ms
+        and any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
+    ]
+    if leased_ms:
+        _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
+
+
 def _await_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, count: int) -> None:
     if count != circuit.awaited_successes:
         circuit.awaited_successes = count
@@ -200,12 +230,3 @@ def _by_pool(context: ApplyContext, columns: ProfileColumns) -> list[tuple[Handl
     numbers = {pool: number for number, pool in enumerate(pools)}
     found = arrays.positions_by_value(columns.each(lambda traits: numbers.get(by_traits[traits], -1)))
     return [(pools[number], positions) for number, positions in found if number >= 0]
-
-
-def _lease_times_ms(context: ApplyContext, session: int, pool: HandlerPool) -> list[int]:
-    """Returns when the session's newest unfinished attempts in the pool were leased."""
-    return [
-        block.leased_ms
-        for block in lease_blocks.newest(context, session)
-        if any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
-    ]

@@ -6,7 +6,7 @@ blocks alone.
 """
 
 from collections.abc import Sequence
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 import numpy as np
@@ -29,12 +29,12 @@ class NewLeaseBlock(NamedTuple):
     part: slice
 
 
-def newest(context: ApplyContext, session: int) -> list[rows.LeaseRow]:
+def newest(context: ApplyContext, session: int, count: int = _SAMPLED_BLOCKS) -> list[rows.LeaseRow]:
     """Returns a session's newest blocks, as a sample of what it runs."""
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
     has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
-    found = islice(cursor.iterprev(), _SAMPLED_BLOCKS) if has_row else ()
-    return [rows.LeaseRow.unpack(value) for key, value in found if key.startswith(prefix)]
+    found = islice(cursor.iterprev(), count) if has_row else ()
+    return [rows.LeaseRow.unpack(value) for _, value in takewhile(lambda row: row[0].startswith(prefix), found)]
 
 
 def count_new(context: ApplyContext, blocks: Sequence[NewLeaseBlock], suspicion: int) -> None:

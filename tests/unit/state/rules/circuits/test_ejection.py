@@ -203,3 +203,14 @@ def test_a_rewind_of_the_clock_does_not_delay_the_recovery(fleet: Fleet) -> None
     broken.fails = never
     fleet.run(1.1)
     assert not fleet.ejected
+
+
+def test_a_broken_worker_is_ejected_beside_long_jobs_with_bad_inputs(fleet: Fleet) -> None:
+    fleet.run_ms = HOUR_MS
+    fleet.add(slots=50), fleet.add(slots=50)
+    broken = fleet.add(always, slots=50)
+    fleet.failure = {"permanent": True}
+    fleet.send(1_000, payloads=[b"good" if number % 6 else b"bad" for number in range(1_000)])
+    fleet.run(5)
+    assert (fleet.ejected, fleet.ever_blamed) == ({broken.session}, set())
+    assert len(fleet.starts_on(broken)) <= 300

@@ -8,7 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import circuit_settings
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import HOUR_MS
-from raftsched.model.retry import CHILD_FAILED_CLASS
+from raftsched.model.retry import CHILD_FAILED_CLASS, SHUTDOWN_CLASS, WAITING_CLASS
 from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import CircuitsClosed
 from raftsched.state.scheduler import probes
@@ -291,3 +291,37 @@ def test_a_circuit_expires(fleet: Fleet) -> None:
     fleet.skip(700_000)
     fleet.node.reclaim_all()
     assert not fleet.node.machine.queues.limits.circuits.by_slot
+
+
+@pytest.mark.parametrize(
+    ("classes", "closes"), [([], True), ([WAITING_CLASS], True), ([SHUTDOWN_CLASS], False), (["other"], False)]
+)
+def test_a_handlers_own_snooze_is_a_success(fleet: Fleet, classes: list[str], closes: bool) -> None:
+    pace(fleet)
+    fleet.run(0.3)
+    fleet.failure = {"snooze": True, "retry_after_ms": 60_000, "error_classes": classes}
+    fleet.run(2)
+    assert (not fleet.open) == closes
+
+
+def test_queues_with_their_own_workers_share_the_probes_on_any_nodes(fleet: Fleet) -> None:
+    fleet.nodes = 3
+    fleet.add(slots=50, queues=["bulk"]), fleet.add(queues=["web"])
+    fleet.send(500, "bad", queue="bulk")
+    fleet.run(5, lambda: fleet.open)
+    fleet.send(1, "good", queue="web")
+    fleet.run(3)
+    assert fleet.starts("good")
+
+
+def test_probes_prefer_schedules_whose_previous_run_has_succeeded(fleet: Fleet) -> None:
+    fleet.add(slots=50)
+    fleet.put_limit(ignore_streaks=True)
+    tags = [b"good" if 150 <= number < 165 else b"bad" for number in range(300)]
+    fleet.node.create(300, due_ms=fleet.node.now_ms, every_ms=5_000, handler="mail", payloads=tags, max_attempts=1)
+    fleet.run(4)
+    fleet.put_limit(concurrency=1_000)
+    fleet.run(2, lambda: fleet.open)
+    assert (len(fleet.open), len(fleet.starts("good"))) == (1, 15)
+    fleet.run(3)
+    assert len(fleet.starts("good")) == 30
