@@ -6,7 +6,7 @@ blocks alone.
 """
 
 from collections.abc import Sequence
-from itertools import islice, takewhile
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -33,8 +33,12 @@ def newest(context: ApplyContext, session: int, count: int = _SAMPLED_BLOCKS) ->
     """Returns a session's newest blocks, as a sample of what it runs."""
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
     has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
-    found = islice(cursor.iterprev(), count) if has_row else ()
-    return [rows.LeaseRow.unpack(value) for _, value in takewhile(lambda row: row[0].startswith(prefix), found)]
+    blocks = []
+    for key, value in islice(cursor.iterprev(), count) if has_row else ():
+        if not key.startswith(prefix):
+            break
+        blocks.append(rows.LeaseRow.unpack(value))
+    return blocks
 
 
 def count_new(context: ApplyContext, blocks: Sequence[NewLeaseBlock], suspicion: int) -> None:
