@@ -63,8 +63,7 @@ class CircuitRules(Protocol):
 
     def on_successes(self, context: ApplyContext, succeeded: ExecutionBatch, /) -> None: ...
 
-    def on_snoozes(self, context: ApplyContext, snoozed: ExecutionBatch, /) -> None:
-        """Takes the attempts whose handlers have snoozed or begun to wait."""
+    def on_snoozes(self, context: ApplyContext, snoozed: ExecutionBatch, /) -> None: ...
 
     def on_failures(
         self, context: ApplyContext, ended: ExecutionBatch, details: Sequence[Any], /

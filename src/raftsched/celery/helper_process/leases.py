@@ -29,8 +29,6 @@ T = TypeVar("T")
 _RETRY_PAUSE_S = 0.2
 _RESUME_TIMEOUT_S = 5.0
 _POSTPONED_MS = 2_000
-# The class of a snooze whose task has not run. Without one, circuits would count the snooze as a success.
-_RETURNED = ("raftsched.Returned",)
 _QUIET_FINISH_S = 2.0
 _WORKER_DIED = Outcome(End.RETRIED, f"{WORKER_LOST_CLASS}: the Celery worker has died", (WORKER_LOST_CLASS,))
 # The handler of the leases that were taken over from an earlier helper, whose jobs only the Celery worker knows.
@@ -268,10 +266,8 @@ class Leases:
         if outcome.end is End.RETRIED:
             raise ReportedFailure(Report(text, classes=outcome.classes))
         if outcome.end is End.POSTPONED:
-            raise ReportedFailure(Report(text, classes=_RETURNED, retry_after_ms=_POSTPONED_MS, snooze=True))
-        raise ReportedFailure(
-            Report("the Celery worker has returned the task", classes=_RETURNED, retry_after_ms=1, snooze=True)
-        )
+            raise ReportedFailure(Report(text, retry_after_ms=_POSTPONED_MS, snooze=True))
+        raise ReportedFailure(Report("the Celery worker has returned the task", retry_after_ms=1, snooze=True))
 
     async def _cancel(self, context: Context) -> None:
         """Cancels the handler's own execution below level 6. That may interrupt this call, which has then succeeded."""

@@ -14,7 +14,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
-from raftsched.model.retry import WAITING_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
@@ -37,8 +36,6 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import ExecutionBatch
 
-# The classes of a handler's own snooze. With any other, the worker hands back an attempt that has proved nothing.
-_HANDLERS_SNOOZES = (), (WAITING_CLASS,)
 _SNOOZE_FAILS = b"the attempt ended unfinished, and at_most_once forbids starting it again: "
 
 
@@ -119,9 +116,7 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
                 (_SNOOZE_FAILS + report.errors[at])[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode()
             )
         is_snooze &= ~is_repeat
-        is_chosen = is_snooze & [report.details[at].classes in _HANDLERS_SNOOZES for at in positions.tolist()]
-        if snoozed := leased.changed(started_ms=started_ms).where(is_chosen):
-            context.circuit_rules.on_snoozes(context, snoozed)
+        context.circuit_rules.on_snoozes(context, leased.where(is_snooze))
 
     def failure_of(at: int) -> failures.Failure:
         detail, error = report.details[positions.item(at)], report.errors[positions.item(at)].decode()

@@ -52,6 +52,8 @@ class Circuits:
 
     # Whether an execution under an open circuit leaves its concurrency key to others (key_queues.py).
     frees_keys = True
+    # Whether a lease leaves probes to other worker pools (reservations.py).
+    has_reservations = True
 
     def __init__(self, writer: Writer, limited: set[int]) -> None:
         self._writer, self._limited = writer, limited

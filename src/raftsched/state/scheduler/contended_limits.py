@@ -63,7 +63,9 @@ class LimitedLanes:
         for scope in self._scopes:
             if np.count_nonzero(is_exhausted := scope.sums(counts) >= scope.capacity):
                 elsewhere = None
-                if self._reservations:
+                if self._reservations and (
+                    scope.resource != Resource.RATE or self._allowance.circuits.has_reservations
+                ):
                     elsewhere = self._reservations.lanes_elsewhere(
                         scope.resource, scope.ids[is_exhausted], scope.ids_of
                     )

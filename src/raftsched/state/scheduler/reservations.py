@@ -46,7 +46,8 @@ class Reservations:
 
     def lanes_elsewhere(self, resource: Resource, ids: Ints, ids_of: Callable[[Lanes], Ints]) -> Lanes | None:
         """Returns the lanes under these limits that this lease cannot serve, and that a worker with room can."""
-        wanted = set(ids[self._may_reserve(resource, ids)].tolist())
+        if not (wanted := set(ids[self._may_reserve(resource, ids)].tolist())):
+            return None
         windows, left = [], _MOST_TENANTS
         for queue, name in self._source.unpaused_queues():
             if left > 0 and (resource != Resource.QUEUE or queue in wanted):

@@ -95,7 +95,7 @@ class Circuit:
     @property
     def burst(self) -> int:
         """Time alone saves up one probe. Further ones have been granted, and stay."""
-        return max(1, self.content // EXECUTION)
+        return max(1, -(-self.content // EXECUTION))
 
     @property
     def earliest_lease_ms(self) -> int:

@@ -67,8 +67,8 @@ class Circuits:
     slots that are in `open`, which are the tripped ones, or that have a limit.
     """
 
-    # Concurrency keys pay no heed to these circuits.
-    frees_keys = False
+    # Concurrency keys and reservations pay no heed to these circuits.
+    frees_keys = has_reservations = False
     switched = frozenset[int]()
 
     def __init__(self, writer: Writer, limits: Limits) -> None:

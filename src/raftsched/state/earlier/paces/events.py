@@ -25,7 +25,7 @@ def on_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
 
 
 def on_snoozes(_context: ApplyContext, _snoozed: ExecutionBatch, /) -> None:
-    """A snooze counts in no streak."""
+    """A snoozed probe has used its token."""
 
 
 def on_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Iterator[tuple[int, int]]:

@@ -43,7 +43,7 @@ def on_limits_changed(context: ApplyContext) -> list[int]:
     return of_work.remove_unwanted(context)
 
 
-on_snoozes = on_successes
+on_snoozes = of_work.refund_probes
 on_names_freed = of_work.remove_of_names
 least_slot_ms = of_work.least_slot_ms
 

@@ -57,11 +57,12 @@ def note_failures(
     kinds = scopes.KINDS if limits.breakers else (scopes.OF_HANDLER,)
     outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
     attempts = streaks.attempts_of(ended, columns)
-    changed, spared = dict[int, Circuit](), []
+    changed, spared, counts = dict[int, Circuit](), [], [*map(may_be_outage, profiles, details)]
+    refund_probes(context, ended.where(~np.array(counts)))
     for at, (attempt, profile, failure) in enumerate(zip(attempts, profiles, details, strict=True)):
         is_explained, is_spared = is_ejected[at], False
         slots = scopes.slots_over(profile.queue, tenants[at], profile.handler, profile.namespace)
-        for kind, slot in zip(scopes.KINDS, slots, strict=True) if may_be_outage(profile, failure) else ():
+        for kind, slot in zip(scopes.KINDS, slots, strict=True) if counts[at] else ():
             circuit = changed.get(slot) or circuits.by_slot.get(slot)
             is_open = bool(circuit and circuit.opened_ms)
             if kind not in kinds or (not is_open and (is_explained or outweighed[kind][at])):
@@ -81,6 +82,19 @@ def note_failures(
         circuits.put(slot, circuit)
     context.limits_eased([*filter(circuits.open.__contains__, changed), *circuits.remove(circuits.excess())])
     return spared
+
+
+def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
+    """Takes attempts that have neither succeeded nor counted as failures. Each probe among them is replaced at once.
+
+    Jobs that snooze or wait before they succeed would otherwise keep a circuit open long after its outage.
+    """
+    if not ((circuits := context.limits.circuits).open and ended):
+        return
+    for slot, own in [*circuits.covering(context.catalog.columns(ended["profile"]).__getitem__, circuits.open)]:
+        if probes := int(np.count_nonzero(ended["leased_ms"][own] > circuits.open[slot].opened_ms)):
+            circuits.add_tokens(slot, probes, context.now_ms)
+            context.limits_eased([slot])
 
 
 def _outweighed(context: ApplyContext, kinds: Sequence[int], failed: ProfileColumns) -> dict[int, list[bool]]:

@@ -6,6 +6,8 @@ A broken worker fails fast, so it always has free slots, and would get most of t
   are at fault, which is for of_work.py to handle.
 * An ejection alone blames nobody, since the other workers may just be busy. The worker is *proven* broken once several
   of its probes, each of another job, have failed right after a series of successes elsewhere.
+* Such a series also shows that an ejection was no false alarm, even if it has ended. A broken worker may succeed at a
+  few jobs, and would otherwise never reach the longer streak.
 * Without a backlog, each probe waits for such a series. In a trickle of jobs, every job would otherwise be a probe.
 * A probe is never a job's last retry, so it ends no job that a healthy worker could have retried. Until the worker is
   proven broken, it may be an earlier retry, because the other workers may stay busy for hours.
@@ -38,6 +40,8 @@ MAX_CIRCUITS = 20_000
 _UNCLAIMED_MS = 500
 # Before an ejection, this many of the pool's workers are searched for survivors: those with the shortest streaks.
 _MOST_SEARCHED = 16
+# If more workers of a pool have had false alarms, its jobs are at fault, and no series of successes is awaited.
+_MOST_WARY = 16
 
 
 def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
@@ -48,19 +52,20 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
     pools = [HandlerPool(one.source.queue, one.source.handler) for one in profiles]
     succeeded = np.concatenate([ended.ids[:0], *(_circuit_ids(context, one) for one in context.succeeded)])
     outweighed = streaks.outweighed(settings, _circuit_ids(context, ended), succeeded)
-    changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), set[HandlerPool]()
+    changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), dict[HandlerPool, set[int]]()
     for at, attempt in enumerate(streaks.attempts_of(ended, columns)):
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
         if circuit and circuit.opened_ms:
             circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
             circuit.is_proven = int(circuit.proofs >= settings.proving_probes)
         else:
-            failed_in_pools.add(pools[at])
+            failed_in_pools.setdefault(pools[at], set()).add(sessions[at])
             is_full = not circuit and workers.all.count >= MAX_CIRCUITS
             if outweighed[at] or is_full or context.limits.ignores_streaks(profiles[at].handler):
                 continue
         circuit = changed[place] = circuit or Circuit()
-        circuit.awaited_successes = settings.worker_streak
+        if circuit.opened_ms or not circuit.false_alarms:
+            circuit.awaited_successes = settings.worker_streak
         streaks.add_failure(settings, circuit, attempt, now_ms)
     for place, circuit in changed.items():
         workers.put(*place, circuit)
@@ -72,21 +77,23 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
             interval_ms = settings.broken_worker_probe_ms if circuit.is_proven else settings.worker_probe_ms
             streaks.probe_every(circuit, interval_ms, now_ms)
             workers.put(session, pool, circuit)
-    for pool in sorted(failed_in_pools & workers.ejections.by_pool.keys()):
-        for session, circuit in sorted(workers.ejections.by_pool[pool].items()):
-            if not _readmit_if_alone(context, peers, session, pool):
+    for pool, failed in sorted(failed_in_pools.items()):
+        for session, circuit in _doubted(context, pool):
+            if circuit.opened_ms and not _readmit_if_alone(context, peers, session, pool):
                 _await_successes(context, session, pool, circuit, settings.worker_streak)
+            elif failed != {session}:
+                _await_successes(context, session, pool, circuit, settings.proving_successes)
     return [workers.ejections.get(*place) is not None for place in zip(sessions, pools, strict=True)]
 
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
-    """Counts successes for their own workers, and as evidence against the ejected ones."""
+    """Counts successes for their own workers, and as evidence against the others."""
     workers, started_ms, sessions = context.worker_circuits, streaks.starts_ms(succeeded), succeeded["session"]
     for pool, in_pool in _by_pool(context, context.catalog.columns(succeeded["profile"])):
         for session, own in arrays.positions_by_value(sessions[in_pool]):
             if circuit := workers.all.get(session, pool):
                 _add_successes(context, session, pool, circuit, started_ms[in_pool[own]])
-        for session, circuit in sorted(workers.ejections.by_pool.get(pool, {}).items()):
+        for session, circuit in _doubted(context, pool):
             elsewhere = int(np.count_nonzero(sessions[in_pool] != session))
             _await_successes(context, session, pool, circuit, max(0, circuit.awaited_successes - elsewhere))
 
@@ -193,10 +200,11 @@ def _readmit_if_alone(context: ApplyContext, peers: _Peers, session: int, pool: 
 
 
 def _add_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, started_ms: Ints) -> None:
-    was_proven = circuit.is_proven
+    was_open, was_right = circuit.opened_ms, circuit.opened_ms and (circuit.proofs or not circuit.awaited_successes)
     is_kept = streaks.add_successes(context.circuit_settings, circuit, started_ms, context.now_ms)
-    # The ejection of a proven worker was no false alarm.
-    context.worker_circuits.put(session, pool, circuit if is_kept and circuit.is_proven == was_proven else None)
+    if was_open and not circuit.opened_ms:
+        circuit.awaited_successes = context.circuit_settings.proving_successes
+    context.worker_circuits.put(session, pool, circuit if is_kept and (circuit.opened_ms or not was_right) else None)
 
 
 def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, age_ms: int) -> None:
@@ -211,9 +219,19 @@ def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circu
         _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
 
 
+def _doubted(context: ApplyContext, pool: HandlerPool) -> list[tuple[int, Circuit]]:
+    """Returns the circuits that await successes of other workers: the open ones, and those with false alarms."""
+    circuits = context.worker_circuits.all.by_pool.get(pool, {})
+    wary = [(session, one) for session, one in circuits.items() if one.false_alarms and not one.opened_ms]
+    ejected = context.worker_circuits.ejections.by_pool.get(pool, {}).items()
+    return sorted([*ejected, *(wary if len(wary) <= _MOST_WARY else ())])
+
+
 def _await_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, count: int) -> None:
     if count != circuit.awaited_successes:
         circuit.awaited_successes = count
+        if not (count or circuit.opened_ms):
+            circuit.false_alarms = circuit.trial_successes = 0
         context.worker_circuits.put(session, pool, circuit)
 
 

@@ -214,3 +214,11 @@ def test_a_broken_worker_is_ejected_beside_long_jobs_with_bad_inputs(fleet: Flee
     fleet.run(5)
     assert (fleet.ejected, fleet.ever_blamed) == ({broken.session}, set())
     assert len(fleet.starts_on(broken)) <= 300
+
+
+def test_rare_successes_do_not_protect_a_broken_worker(fleet: Fleet) -> None:
+    fleet.add(), fleet.add()
+    broken = fleet.add(lambda _: len(fleet.starts_on(broken)) % 15 != 0)
+    fleet.send(1_000, max_attempts=1)
+    fleet.run(15)
+    assert 0 < fleet.dead <= 50

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import circuit_settings
+from raftsched.model import circuit_settings, levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import HOUR_MS
-from raftsched.model.retry import CHILD_FAILED_CLASS, SHUTDOWN_CLASS, WAITING_CLASS
+from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.state.queries.demand import count_leasable
 from raftsched.state.results import CircuitsClosed
 from raftsched.state.scheduler import probes
@@ -293,25 +293,51 @@ def test_a_circuit_expires(fleet: Fleet) -> None:
     assert not fleet.node.machine.queues.limits.circuits.by_slot
 
 
-@pytest.mark.parametrize(
-    ("classes", "closes"), [([], True), ([WAITING_CLASS], True), ([SHUTDOWN_CLASS], False), (["other"], False)]
-)
-def test_a_handlers_own_snooze_is_a_success(fleet: Fleet, classes: list[str], closes: bool) -> None:
+@pytest.mark.parametrize("failure", [{"snooze": True, "retry_after_ms": 60_000}, {"permanent": True}], ids=str)
+def test_a_probe_that_shows_nothing_is_replaced_at_once(fleet: Fleet, failure: dict[str, Any]) -> None:
     pace(fleet)
     fleet.run(0.3)
-    fleet.failure = {"snooze": True, "retry_after_ms": 60_000, "error_classes": classes}
-    fleet.run(2)
-    assert (not fleet.open) == closes
+    fleet.failure = failure
+    assert fleet.run(4) >= 40
+    assert fleet.open
 
 
-def test_queues_with_their_own_workers_share_the_probes_on_any_nodes(fleet: Fleet) -> None:
+def test_snoozes_from_before_the_pace_admit_no_probes(fleet: Fleet) -> None:
+    fleet.add(slots=200)
+    fleet.run_ms = HOUR_MS
+    fleet.send(20)
+    fleet.send(500, "bad", max_attempts=1)
+    fleet.run(5, lambda: fleet.open)
+    fleet.run(0.2)
+    snoozes = command_pb2.Fail()
+    for one in fleet.starts(""):
+        snoozes.failures.add(token=one.token, execution=one.execution, snooze=True, retry_after_ms=60_000)
+    fleet.node.do(snoozes)
+    assert (len(snoozes.failures), fleet.run(1)) == (20, 1)
+
+
+# Nodes of 0.6.0 give every probe to the first lease, so a cluster at their level must do the same.
+@pytest.mark.parametrize(("node_level", "is_shared"), [(levels.LEVEL_6, False), (levels.HIGHEST, True)])
+def test_queues_with_their_own_workers_share_the_probes_on_any_nodes(fleet: Fleet, is_shared: bool) -> None:
     fleet.nodes = 3
-    fleet.add(slots=50, queues=["bulk"]), fleet.add(queues=["web"])
+    fleet.add(slots=20, queues=["bulk"]), fleet.add(queues=["web"])
     fleet.send(500, "bad", queue="bulk")
     fleet.run(5, lambda: fleet.open)
-    fleet.send(1, "good", queue="web")
+    fleet.send(10, "bad", queue="web")
+    fleet.run(6)
+    assert bool(fleet.starts_on(fleet.workers[1])) == is_shared
+
+
+def test_probes_go_on_when_the_workers_of_another_queue_have_died(fleet: Fleet) -> None:
+    fleet.nodes = 3
+    live, dead = fleet.add(slots=20, queues=["bulk"]), fleet.add(queues=["web"])
+    fleet.send(500, "bad", queue="bulk"), fleet.send(500, "bad", queue="web")
     fleet.run(3)
-    assert fleet.starts("good")
+    fleet.workers.remove(dead)
+    dead.planner.close(dead.session)
+    before = len(fleet.starts_on(live))
+    fleet.run(12)
+    assert len(fleet.starts_on(live)) - before >= 10
 
 
 def test_probes_prefer_schedules_whose_previous_run_has_succeeded(fleet: Fleet) -> None:
