@@ -85,14 +85,16 @@ def note_failures(
 
 
 def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
-    """Takes attempts that have neither succeeded nor counted as failures. Each probe among them is replaced at once.
+    """Takes attempts that have neither succeeded nor counted as failures. A pace replaces such probes at once.
 
-    Jobs that snooze or wait before they succeed would otherwise keep a circuit open long after its outage.
+    Jobs that snooze or wait before they succeed would otherwise stay paced long after an outage. A breaker must go on
+    protecting its service and its backlog, whatever the probes report.
     """
     if not ((circuits := context.limits.circuits).open and ended):
         return
     for slot, own in [*circuits.covering(context.catalog.columns(ended["profile"]).__getitem__, circuits.open)]:
-        if probes := int(np.count_nonzero(ended["leased_ms"][own] > circuits.open[slot].opened_ms)):
+        probes = int(np.count_nonzero(ended["leased_ms"][own] > circuits.open[slot].opened_ms))
+        if probes and not circuits.open[slot].is_proven:
             circuits.add_tokens(slot, probes, context.now_ms)
             context.limits_eased([slot])
 

@@ -149,3 +149,13 @@ def test_the_number_of_circuits_is_bounded(fleet: Fleet, monkeypatch: pytest.Mon
     monkeypatch.setattr(circuits, "MAX_CIRCUITS", 10)
     trip(fleet, tenants=[f"t{number}" for number in range(60)])
     assert len(fleet.node.machine.queues.limits.circuits.by_slot) <= 10
+
+
+@pytest.mark.parametrize("failure", [{"snooze": True, "retry_after_ms": 1_000}, {"permanent": True}], ids=str)
+def test_a_breaker_goes_on_protecting_when_the_error_changes(fleet: Fleet, failure: dict[str, object]) -> None:
+    fleet.put_limit(circuit_breaker=True)
+    fleet.add()
+    fleet.send(300, "bad")
+    fleet.run(2)
+    fleet.failure = failure
+    assert 0 < fleet.run(5) <= 5
