@@ -371,7 +371,7 @@ def test_a_blocked_executor_fails_a_serial_run_instead_of_hanging_it(tmp_path: P
     blocked = f"{LEAKS.partition('def leaking')[0]}def test_blocks(): executor.submit(last_test.wait)"
     write(tmp_path, {"test_a.py": blocked})
     done = run_pytest(tmp_path)
-    assert (done.returncode, "in _worker" in done.stdout) == (1, True)
+    assert (done.returncode, "in _worker" in done.stderr) == (1, True)
 
 
 @pytest.mark.suite("long")
