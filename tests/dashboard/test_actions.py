@@ -231,6 +231,7 @@ def test_replay_all_applies_only_to_the_search_results(visitor: Visitor, shop: S
 def test_a_running_bulk_action_is_stopped(visitor: Visitor, tmp_path: Path) -> None:
     with empty_shop(tmp_path / "cluster") as shop:
         shop.start_worker("worker-1", "--concurrency=200")
+        shop.call("PUT", "limits/HANDLER/mail.send", ignore_streaks=True)
         failing = {"handler": "mail.send", "payload": {"bounce": "no relay"}, "max_attempts": 1, "delay": "0s"}
         shop.call("POST", "jobs:batch-create", jobs=[failing] * 1_500)
         until(lambda: shop.get("status")["dead_letters"] == 1_500, "all have failed", 120, every_s=0.3)
