@@ -94,7 +94,7 @@ GUARD_MUTANTS = (
         every_s=(4.0, 7.0),
         read_pause_s=(0.0, 0.5),
     ),
-    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=20, **_READING),
+    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=31, **_READING),
 )
 
 RAFT_MUTANTS = (
