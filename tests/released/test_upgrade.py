@@ -76,7 +76,7 @@ def test_a_new_cluster_starts_at_the_level_of_its_old_member(
     # The option keeps the old node from becoming the first leader.
     cluster.install(1, old, "--no-new-cluster")
     cluster.start()
-    assert cluster.levels() == {release.level}
+    cluster.wait_level(release.level)
     cluster.wait_equal_digests()
     cluster.nodes[2].kill()
     with closing(RaftLog(cluster.data_dir(2) / "log")) as log:
