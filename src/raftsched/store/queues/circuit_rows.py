@@ -94,7 +94,7 @@ class Circuit:
 
     @property
     def burst(self) -> int:
-        """Time alone saves up one probe. Further ones have been granted, and stay."""
+        """Time alone saves up one probe, or completes a partial one. Further ones have been granted, and stay."""
         return max(1, -(-self.content // EXECUTION))
 
     @property
