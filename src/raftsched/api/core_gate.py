@@ -131,7 +131,7 @@ class CoreGate:
     async def submit_creates(
         self, command: command_pb2.Command, read: Callable[[View, Result], T], timeout_s: float
     ) -> tuple[Result, T | None]:
-        """Like `submit_many`, for one CreateMany, whose requests come from several calls and have their callers."""
+        """Like `submit_many`, for one command whose requests come from several calls, and have their callers."""
         self._refuse_if_unhealthy()
         ((result, found),) = await self._core.submit_many([command], timeout_s, read)
         self._advance_response_index(result.results if isinstance(result, CreatedEach) else [result])

@@ -45,9 +45,9 @@ _EXPORTS = {
     "messages.filters": "DeadLetterFilter ExecutionFilter JobFilter",
     "outcomes": "PermanentError RetryAfter Snooze StepFailed Suspended",
     "sync": "SyncClient",
-    "tasks.named_schedules": "NamedSchedule",
     "tasks.sending": "DirectSender NotSentYet Outgoing Sender",
     "tasks.task": "Sent Task TaskCall",
+    "tasks.task_schedules": "NamedSchedule Refreshed StoredSchedule",
     "tracing": "enable_tracing",
     "transport.tls": "NO_TLS TlsFiles",
     "types.access": "AccessMode Grant GrantKind Identity NewToken Refusal Role",
@@ -164,9 +164,9 @@ if TYPE_CHECKING:
     from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
     from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
     from raftsched.client.sync import SyncClient
-    from raftsched.client.tasks.named_schedules import NamedSchedule
     from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
     from raftsched.client.tasks.task import Sent, Task, TaskCall
+    from raftsched.client.tasks.task_schedules import NamedSchedule, Refreshed, StoredSchedule
     from raftsched.client.tracing import enable_tracing
     from raftsched.client.transport.tls import NO_TLS, TlsFiles
     from raftsched.client.types.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
@@ -490,6 +490,7 @@ __all__ = [
     "QueueStatus",
     "RaftschedError",
     "ReceivedBroadcasts",
+    "Refreshed",
     "Refusal",
     "ResourceKind",
     "ResultRemoved",
@@ -515,6 +516,7 @@ __all__ = [
     "StepFailed",
     "StopReason",
     "Storage",
+    "StoredSchedule",
     "Suspended",
     "SyncClient",
     "Task",

@@ -1,10 +1,15 @@
-"""Names the application that owns a task's named schedule. Nodes recognize such a schedule's job by that owner."""
+"""Names the application that owns a named schedule below level 7, where each is a deployment of its own."""
 
 import hashlib
+import re
 
 
 def application_of(job_name: str) -> str:
     return f"schedule.{hashlib.sha256(job_name.encode()).hexdigest()[:32]}"
+
+
+def is_schedule_owner(application: str) -> bool:
+    return bool(re.fullmatch(r"schedule\.[0-9a-f]{32}", application))
 
 
 def is_named_schedule(job_name: str, owner: str) -> bool:

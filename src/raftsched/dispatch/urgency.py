@@ -12,6 +12,9 @@ def urgency_of(command: Command) -> Urgency:
             return Urgency.URGENT
         case "create_jobs" | "intern_profiles":
             return Urgency.BULK
+        case "change_schedules":
+            is_batch = len(command.change_schedules.edits) > len(command.change_schedules.requests)
+            return Urgency.BULK if is_batch else Urgency.URGENT
     return Urgency.ORDINARY
 
 

@@ -14,7 +14,7 @@ from django.db.models import Max, QuerySet
 
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable, deliver_together
-from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.tasks.named_schedules import ScheduleBatch
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.transport import request_ids
 from raftsched.django.models import OutboxRow
@@ -258,8 +258,9 @@ def _rows_set_aside(sends: Sequence[_Send]) -> Iterator[QuerySet[OutboxRow]]:
 def _describe(outgoing: Deliverable) -> str:
     if isinstance(outgoing, OutgoingCancel):
         return f"a cancel for {outgoing.cancel.handler}"
-    if isinstance(outgoing, OutgoingSchedule):
-        return f"a change of the schedule {outgoing.job_name}"
+    if isinstance(outgoing, ScheduleBatch):
+        others = f", and {len(outgoing.changes) - 1:,} more" if outgoing.changes[1:] else ""
+        return f"a change of the schedule {outgoing.changes[0].job_name}{others}"
     if not isinstance(outgoing, Outgoing):
         return f"the signal {outgoing.request.signal!r} to {outgoing.handler}"
     handlers = ", ".join(sorted({str(spec.handler) for spec in outgoing.specs}))

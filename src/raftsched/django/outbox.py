@@ -43,10 +43,13 @@ def use_autocommit(database: str | None = None) -> None:
 
 def due_at(time_ms: int) -> Case:
     """Returns the value of `due_ms` for a row that is due at this time. A signal's and a schedule's have an offset."""
-    offsets = (
-        When(request_id__startswith=rows.REQUEST_ID_PREFIX, then=Value(time_ms + rows.DUE_OFFSET_MS))
-        for rows in (signal_rows, schedule_rows)
+    is_schedule = Q(request_id__startswith=schedule_rows.REQUEST_ID_PREFIX)
+    offset_of = (
+        (Q(request_id__startswith=signal_rows.REQUEST_ID_PREFIX), signal_rows.DUE_OFFSET_MS),
+        (is_schedule & Q(request_id__endswith=schedule_rows.REQUEST_ID_SUFFIX), schedule_rows.DUE_OFFSET_MS),
+        (is_schedule, schedule_rows.EARLIER_DUE_OFFSET_MS),
     )
+    offsets = (When(kind, then=Value(time_ms + offset_ms)) for kind, offset_ms in offset_of)
     return Case(*offsets, default=Value(time_ms), output_field=BigIntegerField())
 
 
@@ -64,11 +67,9 @@ class _Rows:
     def __init__(self, database: str) -> None:
         self._database = database
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
         due = all_rows(self._database).filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
-        if not with_schedules:
-            due = due.filter(due_ms__lt=schedule_rows.DUE_OFFSET_MS)
-        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"), "due_ms")[:limit])
+        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         due = all_rows(self._database).filter(id__in=ids, due_ms__lte=due_at(now_ms))
@@ -77,10 +78,11 @@ class _Rows:
         return _claimed(all_rows(self._database).filter(id__in=ids, claim=claim_id).order_by("id"))
 
     def claimed_between(
-        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int, *, set_aside: bool
     ) -> Sequence[Claimed]:
         rows = all_rows(self._database).filter(id__gt=after_id, id__lt=before_id, handler__in=handlers)
-        rows = rows.filter(due_ms__isnull=False, first_claimed_ms__isnull=False).order_by("id")
+        is_claimed = Q(first_claimed_ms__isnull=False) | Q(request_id__startswith=schedule_rows.REQUEST_ID_PREFIX)
+        rows = rows.filter(is_claimed, due_ms__isnull=set_aside).order_by("id")
         fitting = ids_that_fit(rows.values_list("id", Length("job"))[:limit])
         return _claimed(rows[: len(fitting)])
 

@@ -1,7 +1,9 @@
 """Decides whether a job, signal, cancel or schedule is sent at once, written to the outbox, or deferred to a commit."""
 
+import logging
 import os
 from collections.abc import Sequence
+from functools import cache
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -11,7 +13,7 @@ from raftsched.client.errors import CannotCallHere
 from raftsched.client.internal.stored_jobs import job_bytes
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable
-from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.tasks.named_schedules import ScheduleBatch
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.django.application import app
@@ -27,9 +29,11 @@ from raftsched.django.transactions import (
     untracked_transaction,
 )
 from raftsched.outbox.cancel_rows import cancel_row
-from raftsched.outbox.schedule_rows import check_change, schedule_row
+from raftsched.outbox.schedule_rows import check_change, schedule_rows
 from raftsched.outbox.signal_rows import check_signal, signal_row
 from raftsched.outbox.table import check_payload, new_rows
+
+logger = logging.getLogger(__name__)
 
 _SEND_AT_ONCE = "To send at once, whatever becomes of the transaction, use task.using(sender=DirectSender())."
 
@@ -76,10 +80,10 @@ class TransactionSender:
     async def adefer_cancel(self, cancel: OutgoingCancel) -> bool:
         return await _atake(cancel)
 
-    def defer_schedule(self, change: OutgoingSchedule) -> bool:
+    def defer_schedule(self, change: ScheduleBatch) -> bool:
         return _take(change)
 
-    async def adefer_schedule(self, change: OutgoingSchedule) -> bool:
+    async def adefer_schedule(self, change: ScheduleBatch) -> bool:
         return await _atake(change)
 
 
@@ -131,6 +135,9 @@ def _take(outgoing: Deliverable) -> bool:
     is_enough = all(
         one.connection is own and one.pid == os.getpid() and not has_waiting_sends(one) for one in transactions
     )
+    # A schedule's row is written just before the commit, when the transaction holds all its locks. The ids of the rows
+    # for one schedule are then in the order of the commits. A TestCase's transaction never commits.
+    is_enough &= not isinstance(outgoing, ScheduleBatch) or any(one.awaits_capture for one in transactions)
     if is_enough or not _defer(outgoing, transactions):
         all_rows().bulk_create(OutboxRow(**columns) for columns in _rows(outgoing))
     return True
@@ -141,8 +148,8 @@ def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
         return [signal_row(outgoing)]
     if isinstance(outgoing, OutgoingCancel):
         return [cancel_row(outgoing)]
-    if isinstance(outgoing, OutgoingSchedule):
-        return [schedule_row(outgoing)]
+    if isinstance(outgoing, ScheduleBatch):
+        return schedule_rows(outgoing.changes, outgoing.given_id)
     return new_rows(outgoing.specs, app.namespace, outgoing.request_id)
 
 
@@ -157,12 +164,22 @@ def _defer(outgoing: Deliverable, transactions: Sequence[Transaction]) -> bool:
         return defer(outgoing, _rows(outgoing), transactions)
     if isinstance(outgoing, OutgoingSignal):
         check_signal(outgoing)
-    elif isinstance(outgoing, OutgoingSchedule):
-        check_change(outgoing)
+    elif isinstance(outgoing, ScheduleBatch):
+        for change in outgoing.changes:
+            check_change(change)
+        _warn_of_order()
     elif isinstance(outgoing, Outgoing):
         for spec in outgoing.specs:
             check_payload(spec)
     return defer(outgoing, [], transactions)
+
+
+@cache
+def _warn_of_order() -> None:
+    logger.warning(
+        "named schedules change after the commit, so of two requests that edit the same one, the earlier may win:"
+        ' set RAFTSCHED["OUTBOX"] = True to keep the order of commits'
+    )
 
 
 def _require_observable(transaction: Transaction) -> None:

@@ -18,6 +18,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.recurrence import days_of_interval
 from raftsched.v1 import job_pb2
 
 _CHECKED = [setting for setting in SETTINGS if setting.bounds or setting.not_for]
@@ -67,6 +68,11 @@ def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None
             release=release,
         )
     try:
+        for create in _creates(command) if level < levels.ZONED_INTERVALS else ():
+            if any(
+                days_of_interval(command_pb2.Schedule.FromString(one.schedule).expression) for one in create.schedules
+            ):
+                levels.require(levels.ZONED_INTERVALS, level, field="cron.time_zone")
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             if profile.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED:
                 levels.require(levels.ERROR_STEPS, level, field="dependencies.rule")

@@ -1,10 +1,17 @@
 """The definition of a cron schedule as one immutable value, from which `tick_search.py` computes ticks."""
 
 from dataclasses import dataclass
+from datetime import date, datetime
 from enum import IntEnum
+from typing import Self
 
+from raftsched.internal.v1.command_pb2 import Schedule
 from raftsched.model.calendars import CalendarUse
 from raftsched.model.cron import DAY_S, CronExpression, parse_cron
+from raftsched.model.zones import zone
+
+# An interval with a time zone is stored as a cron schedule whose expression is this, the number of days, and "d".
+ZONED_INTERVAL = "@every "
 
 
 class Gap(IntEnum):
@@ -44,6 +51,35 @@ class CronSchedule:
     start_ms: int | None = None
     end_ms: int | None = None
     calendars: tuple[CalendarUse, ...] = ()
+    # The expressions apply only on every nth local day, counted from `first_day` (days since 1970-01-01).
+    every_days: int = 1
+    first_day: int = 0
+
+    @classmethod
+    def of(cls, stored: Schedule, calendars: tuple[CalendarUse, ...] = ()) -> Self:
+        """Converts a stored cron schedule. Raises InvalidField for the unknown zone of an interval."""
+        expression, first_day = stored.expression, 0
+        if every_days := days_of_interval(expression):
+            start = datetime.fromtimestamp(-(-stored.start_ms // 1000), zone(stored.time_zone))
+            expression = f"{start.second} {start.minute} {start.hour} * * *"
+            first_day = (start.date() - date(1970, 1, 1)).days
+        return cls(
+            expressions=(expression, *stored.more_expressions),
+            time_zone=stored.time_zone,
+            exclude=tuple(stored.exclude),
+            gap=Gap(stored.gap or Gap.SHIFT),
+            fold=Fold(stored.fold or Fold.FIRST),
+            start_ms=stored.start_ms or None,
+            end_ms=stored.end_ms or None,
+            calendars=calendars,
+            every_days=every_days or 1,
+            first_day=first_day,
+        )
+
+
+def days_of_interval(stored_expression: str) -> int:
+    """Returns the length of an interval with a time zone, and 0 for any other stored expression."""
+    return int(stored_expression[len(ZONED_INTERVAL) : -1]) if stored_expression.startswith(ZONED_INTERVAL) else 0
 
 
 class Exclusion:

@@ -7,7 +7,7 @@ from itertools import groupby
 from raftsched.model.cron import CronExpression, parse_cron
 from raftsched.model.durations import format_duration
 from raftsched.model.phrases import WEEKDAYS, listed, moment, time_of_day
-from raftsched.model.recurrence import CronSchedule, Exclusion
+from raftsched.model.recurrence import CronSchedule, Exclusion, days_of_interval
 
 _MONTHS = (
     *("January", "February", "March", "April", "May", "June"),
@@ -20,6 +20,8 @@ _MAX_LISTED_TIMES = 4
 def cron_words(schedule: CronSchedule) -> str:
     """Returns, for example, "at 02:30 on Monday to Friday (Europe/Berlin)"."""
     parts = [", and ".join(map(expression_words, schedule.expressions)) + f" ({schedule.time_zone})"]
+    if schedule.every_days > 1:
+        parts[0] = parts[0].replace("every day", f"every {schedule.every_days} days")
     for text in schedule.exclude:
         days = Exclusion(text).takes_whole_days and _days(parse_cron(text))
         parts.append(f"except {days or expression_words(text)}")
@@ -39,6 +41,8 @@ def _bounds(start_ms: int | None, end_ms: int | None, time_zone: str) -> list[st
 
 @lru_cache(maxsize=4_096)
 def expression_words(text: str) -> str:
+    if count := days_of_interval(text):
+        return f"every {f'{count} days' if count > 1 else 'day'} at the local time of its start"
     cron = parse_cron(text)
     if len(cron.hours) * len(cron.seconds_of_hour) <= _MAX_LISTED_TIMES:
         times = listed(time_of_day(hour * 3600 + second) for hour in cron.hours for second in cron.seconds_of_hour)

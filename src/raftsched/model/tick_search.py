@@ -65,7 +65,7 @@ class TickSearch:
         self._calendars = [use.calendar for use in schedule.calendars]
         self._excluding = [use.calendar for use in schedule.calendars if not use.moves]
         self._moving = [use.calendar for use in schedule.calendars if use.moves]
-        self._closes_days = bool(self._whole_days) or any(calendar.days for calendar in self._excluding)
+        self._closes_days = schedule.every_days > 1 or any([*self._whole_days, *(one.days for one in self._excluding)])
         self._year = 0
         self._budget = SEARCH_MAX
         self._candidates = 0
@@ -304,7 +304,9 @@ class TickSearch:
         return cron.local_times(from_s, until_s, self._is_closed_day if self._closes_days else None)
 
     def _is_closed_day(self, day: int) -> bool:
-        """Whether a calendar or an exclusion excludes the whole day."""
+        """Whether the day lies between those of an interval, or a calendar or an exclusion excludes all of it."""
+        if (day - self._schedule.first_day) % self._schedule.every_days:
+            return True
         return any(calendar.has_day(day) for calendar in self._excluding) or any(
             exclusion.has_day(day) for exclusion in self._whole_days
         )

@@ -1,6 +1,7 @@
 """Loads time zones from the `tzdata` package, and finds the times at which their UTC offsets change.
 
-The operating system's tz database is never used, so the rules depend only on the installed package.
+A node never uses the operating system's tz database, so its rules depend only on the installed package. An SDK that was
+installed without that package checks a zone against the system's.
 """
 
 import re
@@ -8,9 +9,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from difflib import get_close_matches
 from functools import cache, lru_cache
+from importlib.util import find_spec
 from io import BytesIO
 from typing import Protocol
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, available_timezones
 
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import TIME_ZONE_MAX_LENGTH
@@ -44,7 +46,7 @@ def database_version() -> str:
 @cache
 def zone_names() -> frozenset[str]:
     """Returns the names of all zones in the database."""
-    return frozenset(_read("zones").decode("ascii").split())
+    return frozenset(_read("zones").decode("ascii").split() if find_spec("tzdata") else available_timezones())
 
 
 @cache
@@ -52,6 +54,8 @@ def zone(name: str) -> ZoneInfo:
     """Loads a zone. Raises InvalidField, field "time_zone", if the database has no zone of that name."""
     if len(name) > TIME_ZONE_MAX_LENGTH or name not in zone_names():
         raise InvalidField(_unknown(name[:TIME_ZONE_MAX_LENGTH]), field="time_zone")
+    if not find_spec("tzdata"):
+        return ZoneInfo(name)
     return ZoneInfo.from_file(BytesIO(_read("zoneinfo", *name.split("/"))), key=name)
 
 

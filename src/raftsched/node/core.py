@@ -251,7 +251,7 @@ class Core:
 
         def propose() -> None:
             for number, command in enumerate(() if future.done() else commands):
-                ops = len(command.create_many.requests) or 1
+                ops = len(command.create_many.requests) or len(command.change_schedules.requests) or 1
                 self._engine.submit_for_caller(command, ops, partial(on_result, number), timeout_s=timeout_s)
 
         def expire() -> None:

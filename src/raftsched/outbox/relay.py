@@ -17,9 +17,9 @@ earlier row of that key keeps waiting. In the same way, it sends a signal only a
 after the earlier signals to that job, because `wait_any` returns the one that came first. A cancel by key counts
 as a row with that key.
 
-The changes of a named schedule are ordered like the rows of a job key. Each replaces the whole schedule, so it also
-deletes the earlier changes that are set aside, whose retry would undo it. A change needs no `memory`: no later change
-is sent while its row waits, so a repeat undoes nothing.
+The changes of named schedules keep their order too; see schedule_order.py. A save or a removal also deletes the earlier
+changes of its schedules that are set aside, whose retry would undo it. A change needs no `memory`: no later change is
+sent while its row waits, so a repeat undoes nothing.
 """
 
 import asyncio
@@ -34,7 +34,9 @@ from datetime import timedelta
 from functools import partial
 from typing import NamedTuple
 
+from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import ScopedKey, key_waves
+from raftsched.client.calls.schedule_changes import change_each
 from raftsched.client.errors import (
     CannotCallHere,
     ClientClosed,
@@ -54,10 +56,9 @@ from raftsched.client.internal.stored_jobs import create_each, stored_key, store
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.cancels import deliver_deferred
-from raftsched.client.tasks.named_schedules import deliver_change
-from raftsched.outbox import time_limits
+from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
-from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, is_schedule, request_of, schedule_key
+from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
@@ -65,8 +66,6 @@ logger = logging.getLogger(__name__)
 
 # The most rows in one round. All their jobs are in memory at once, so ROUND_BYTES bounds a round too.
 ROUND_ROWS = 200
-# The most new changes of schedules in one round. Each takes a call of its own, for which the next round's jobs wait.
-ROUND_CHANGES = 10
 _LONGEST_PAUSE_S = 5.0
 # A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
 _LAST_ROUND_S = 2.0
@@ -251,33 +250,26 @@ class Relay:
                 return []
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
-        new = self._due(time_ms, ROUND_ROWS, has_error=False)
-        failed = self._due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
+        new = self._table.due(time_ms, ROUND_ROWS, has_error=False)
+        failed = self._table.due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
         ids = ids_that_fit([*new, *failed])
         is_drained = len(new) < ROUND_ROWS and len(ids) >= len(new)
         rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
         for index, row in enumerate(rows):
-            if row.first_claimed_ms == time_ms and row.error is None:
+            if row.first_claimed_ms == time_ms and row.error is None and not is_schedule(row):
                 rows[index] = row._replace(written_ms=max(row.written_ms, self._drained_ms))
         if is_drained:
             self._drained_ms = time_ms
         return rows
 
-    def _due(self, time_ms: int, limit: int, *, has_error: bool) -> list[tuple[int, int]]:
-        """Returns the ids and sizes of up to `limit` due rows. Other rows overtake a backlog of schedules' changes."""
-        rows = self._table.due(time_ms, limit, has_error=has_error, with_schedules=True)
-        changes = [(row_id, size, due_ms) for row_id, size, due_ms in rows if due_ms >= DUE_OFFSET_MS]
-        if len(changes) > ROUND_CHANGES:
-            others = self._table.due(time_ms, limit - ROUND_CHANGES, has_error=has_error, with_schedules=False)
-            rows = [*changes[:ROUND_CHANGES], *others]
-        return [(row_id, size) for row_id, size, _ in rows]
-
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
-        """Sends the claimed jobs and signals in order. Raises the error of an outage."""
+        """Sends the claimed jobs and signals in order, and then the changes. Raises the error of an outage."""
         rounds: list[_Round] = []
-        for are_signals, group in itertools.groupby(claimed, is_signal):
+        for are_signals, group in itertools.groupby(itertools.filterfalse(is_schedule, claimed), is_signal):
             rows = [*group]
             rounds += map(self._send_signal, rows) if are_signals else [self._send_jobs(rows)]
+        if changes := [*filter(is_schedule, claimed)]:
+            rounds += self._send_changes(changes)
         return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
 
     def _send_signal(self, row: Claimed) -> _Round:
@@ -311,34 +303,46 @@ class Relay:
     def _send_in_order(
         self, rows: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]
     ) -> Iterator[_Round]:
-        for are_cancels, group in itertools.groupby(itertools.filterfalse(is_schedule, rows), is_cancel):
+        for are_cancels, group in itertools.groupby(rows, is_cancel):
             if are_cancels:
                 yield from (self._send_cancel(row, blocked) for row in group)
             else:
                 waves = key_waves([*group], lambda row: stored_message(row.job))
                 yield from (self._send_wave(wave, blocked) for wave in waves)
-        yield from self._send_schedules([*filter(is_schedule, rows)], blocked)
 
-    def _send_schedules(
-        self, rows: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]
-    ) -> Iterator[_Round]:
-        # Reading these rows scans the table, so they are read again only after a change has been set aside.
-        set_aside: Sequence[SetAside] | None = None
+    def _send_changes(self, claimed: Sequence[Claimed]) -> Iterator[_Round]:
+        """Sends changes of named schedules, each after the earlier ones of its schedules."""
+        before_id, handlers = claimed[-1].id, {row.handler for row in claimed}
+        blocked: dict[Mark, RaftschedError] = {}
+        for wave in schedule_order.waves(
+            schedule_order.with_earlier(claimed, self._claimed_before(before_id, handlers))
+        ):
+            set_aside = self._claimed_before(before_id, handlers, set_aside=True)
+            for earlier, later_id in schedule_order.replaced(set_aside, wave):
+                if self._table.discard(earlier.id):
+                    logger.warning(_REPLACED, earlier.id, later_id, earlier.error)
+            for start in range(0, len(wave), ROUND_ROWS):
+                some = wave[start : start + ROUND_ROWS]
+                failed = {row: blocked[mark] for row, scope in some for mark in scope.probes if mark in blocked}
+                failed |= self._change([row for row, _ in some if row not in failed])
+                yield self._settle([row for row, _ in some], failed, {})
+                for row, scope in some:
+                    if row in failed and _keeps_waiting(row, failed[row]):
+                        blocked |= dict.fromkeys(scope.marks, failed[row])
+
+    def _change(self, rows: Sequence[Claimed]) -> dict[Claimed, RaftschedError]:
+        """Makes independent changes, and returns the error of each row that has failed."""
+        failed, changes, outage = dict[Claimed, RaftschedError](), {}, RaftschedError()
         for row in rows:
-            key = schedule_key(row)
-            set_aside = self._table.rows_set_aside() if set_aside is None else set_aside
-            for earlier in set_aside:
-                if earlier.id < row.id and schedule_key(earlier) == key and self._table.discard(earlier.id):
-                    logger.warning(_REPLACED, earlier.id, row.id, earlier.error)
-            if (error := blocked.get(key)) is None:
-                try:
-                    BlockingRpc(self._client).run(partial(deliver_change, request_of(row)))
-                except RaftschedError as refusal:
-                    error = refusal
-            done = self._settle([row], {row: error} if error else {}, blocked)
-            if not (done.registered or done.error):
-                set_aside = None
-            yield done
+            try:
+                changes[row] = Pending(request_of(row))
+            except InvalidField as error:
+                failed[row] = error
+        try:
+            BlockingRpc(self._client).run(lambda client: change_each(client, [*changes.values()]))
+        except RaftschedError as error:
+            outage = error
+        return failed | {row: one.error or outage for row, one in changes.items() if one.response is None}
 
     def _send_cancel(self, row: Claimed, blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
         if (key := _order_key(row)) and row.first_claimed_ms < now_ms() - self._memory_ms:
@@ -365,9 +369,9 @@ class Relay:
             if row.id not in own_ids and (key := _order_key(row)) and row.id < last_ids.get(key, 0):
                 yield row
 
-    def _claimed_before(self, before_id: int, handlers: set[str]) -> Iterator[Claimed]:
+    def _claimed_before(self, before_id: int, handlers: set[str], *, set_aside: bool = False) -> Iterator[Claimed]:
         after_id = 0
-        while page := self._table.claimed_between(after_id, before_id, handlers, ROUND_ROWS):
+        while page := self._table.claimed_between(after_id, before_id, handlers, ROUND_ROWS, set_aside=set_aside):
             yield from page
             after_id = page[-1].id
 
@@ -397,9 +401,7 @@ class Relay:
         for row, error in failed.items():
             if isinstance(error, _OUTAGES):
                 outage = error
-            elif error.reason in _RETRIED_REASONS or (
-                isinstance(error, NodeTooOld) and (is_signal(row) or is_schedule(row) or error.field == "payload")
-            ):
+            elif _keeps_waiting(row, error):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
                 if key := _order_key(row):
@@ -484,16 +486,17 @@ class Relay:
 
 def _is_full(claimed: Sequence[Claimed]) -> bool:
     """Whether the rows have reached one of the limits of a round."""
-    return (
-        len(claimed) == ROUND_ROWS
-        or sum(map(is_schedule, claimed)) >= ROUND_CHANGES
-        or sum(len(row.job) for row in claimed) >= ROUND_BYTES
-    )
+    return len(claimed) == ROUND_ROWS or sum(len(row.job) for row in claimed) >= ROUND_BYTES
+
+
+def _keeps_waiting(row: Claimed, error: RaftschedError) -> bool:
+    awaits_upgrade = isinstance(error, NodeTooOld) and (is_signal(row) or is_schedule(row) or error.field == "payload")
+    return awaits_upgrade or error.reason in _RETRIED_REASONS
 
 
 def _order_key(row: Claimed) -> ScopedKey | None:
-    """Returns the value that the row shares with the rows that it must not overtake, or None."""
-    return schedule_key(row) if is_schedule(row) else key_of(row)
+    """Returns the job key that the row shares with the rows that it must not overtake, or None."""
+    return None if is_schedule(row) else key_of(row)
 
 
 def _error_text(error: RaftschedError) -> str:

@@ -6,6 +6,7 @@ See docs/outbox.md.
 
 import asyncio
 import contextlib
+import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -18,7 +19,13 @@ from raftsched.client.types.values import JobSpec
 from raftsched.common.installation import needing_extra
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
-from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX, schedule_row
+from raftsched.outbox.schedule_rows import (
+    DUE_OFFSET_MS,
+    EARLIER_DUE_OFFSET_MS,
+    REQUEST_ID_PREFIX,
+    REQUEST_ID_SUFFIX,
+    schedule_rows,
+)
 from raftsched.outbox.table import (
     CLAIM_LENGTH,
     HANDLER_LENGTH,
@@ -27,7 +34,6 @@ from raftsched.outbox.table import (
     SetAside,
     ids_that_fit,
     new_rows,
-    row_request_id,
 )
 
 with needing_extra("raftsched.outbox.sqlalchemy", "sqlalchemy"):
@@ -55,6 +61,8 @@ class Outbox:
 
     def __init__(self, metadata: sql.MetaData, *, namespace: str = "default", table_name: str = TABLE_NAME) -> None:
         self._namespace = namespace
+        # The ids of the schedules' changes that each connection has inserted since its last commit.
+        self._uncommitted = weakref.WeakKeyDictionary[sql.Connection, list[int]]()
         self.table = sql.Table(
             table_name,
             metadata,
@@ -77,7 +85,8 @@ class Outbox:
     ) -> None:
         """Writes the jobs in the session's transaction.
 
-        It also takes the results of `NamedSchedule.prepare` and `Task.prepare_unschedule`.
+        It also takes the results of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like, and then flushes
+        the session first.
 
         With a `request_id`, a transaction that the application repeats creates no duplicate job. Raises InvalidField
         for an invalid job, and for a session in which the job could outlive a rollback, such as one in autocommit mode.
@@ -126,18 +135,41 @@ class Outbox:
 
     def _insert(self, session: Session | scoped_session[Any] | sql.Connection, rows: list[dict[str, Any]]) -> None:
         insert = self.table.insert()
-        check_transaction(session if isinstance(session, sql.Connection) else session.connection({"clause": insert}))
-        session.execute(insert, rows)
+        connection = session if isinstance(session, sql.Connection) else session.connection({"clause": insert})
+        check_transaction(connection)
+        if jobs := [row for row in rows if row["due_ms"] != DUE_OFFSET_MS]:
+            session.execute(insert, jobs)
+        if changes := rows[len(jobs) :]:
+            # The ids of one schedule's rows must be in the order of the commits. So the application's own rows are
+            # locked first, and PostgreSQL numbers the changes again at the commit, in case it locks them later.
+            if not isinstance(session, sql.Connection) and not _is_flushing(session):
+                session.flush()
+            if connection.dialect.name != "postgresql":
+                session.execute(insert, changes)
+                return
+            if connection not in self._uncommitted:
+                sql.event.listen(connection, "commit", self._renumber)
+            ids = connection.scalars(insert.returning(self.table.c.id, sort_by_parameter_order=True), changes)
+            self._uncommitted.setdefault(connection, []).extend(ids)
+
+    def _renumber(self, connection: sql.Connection) -> None:
+        """Gives the changes new ids. Those that were rolled back are not found, since no id is used twice."""
+        ids, self._uncommitted[connection] = self._uncommitted[connection], []
+        if ids:
+            update = self.table.update().where(self.table.c.id == sql.bindparam("old")).values(id=sql.text("DEFAULT"))
+            connection.execute(update, [{"old": one} for one in ids])
 
     def _rows(self, jobs: Sequence[Addable], request_id: str | None) -> list[dict[str, Any]]:
         changes = [job for job in jobs if isinstance(job, OutgoingSchedule)]
         specs = [
             job.spec if isinstance(job, TaskCall) else job for job in jobs if not isinstance(job, OutgoingSchedule)
         ]
-        rows = new_rows(specs, self._namespace, request_id)
-        for position, change in enumerate(changes):
-            rows.append(schedule_row(change, request_id and row_request_id(request_id, position, len(changes))))
-        return rows
+        return [*new_rows(specs, self._namespace, request_id), *schedule_rows(changes, request_id)]
+
+
+def _is_flushing(session: Session | scoped_session[Any]) -> bool:
+    """Whether the caller is a listener of a flush, such as `after_insert`. A second flush would fail then."""
+    return bool((session() if isinstance(session, scoped_session) else session)._flushing)
 
 
 def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connection) -> T:
@@ -182,13 +214,11 @@ class _Rows:
         self._columns = table.c
         self._transact = transact
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
         row = self._columns
-        due = sql.select(row.id, sql.func.length(row.job), row.due_ms).where(
+        due = sql.select(row.id, sql.func.length(row.job)).where(
             row.due_ms <= self._due_at(now_ms), row.error.is_not(None) if has_error else row.error.is_(None)
         )
-        if not with_schedules:
-            due = due.where(row.due_ms < DUE_OFFSET_MS)
         return self._read(due.order_by(row.due_ms if has_error else row.id).limit(limit))
 
     def _sizes(self, query: sql.Select[Any]) -> list[tuple[int, int]]:
@@ -205,11 +235,14 @@ class _Rows:
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
 
     def claimed_between(
-        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int, *, set_aside: bool
     ) -> Sequence[Claimed]:
         row = self._columns
         rows = sql.select(*(row[name] for name in Claimed._fields)).where(row.id > after_id, row.id < before_id)
-        rows = rows.where(row.handler.in_(handlers), row.due_ms.is_not(None), row.first_claimed_ms.is_not(None))
+        is_claimed = row.first_claimed_ms.is_not(None) | row.request_id.like(f"{REQUEST_ID_PREFIX}%")
+        rows = rows.where(
+            row.handler.in_(handlers), is_claimed, row.due_ms.is_(None) if set_aside else row.due_ms.is_not(None)
+        )
         fitting = ids_that_fit(self._sizes(rows.order_by(row.id).limit(limit)))
         return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(len(fitting)))] if fitting else []
 
@@ -248,8 +281,14 @@ class _Rows:
 
     def _due_at(self, time_ms: int) -> sql.ColumnElement[int]:
         """Returns the value of `due_ms` for a row that is due at this time. A schedule's has an offset."""
-        plain, offset = (sql.literal(due_ms, sql.BigInteger()) for due_ms in (time_ms, time_ms + DUE_OFFSET_MS))
-        return sql.case((self._columns.request_id.like(f"{REQUEST_ID_PREFIX}%"), offset), else_=plain)
+        offsets_ms = 0, DUE_OFFSET_MS, EARLIER_DUE_OFFSET_MS
+        plain, change, earlier = (sql.literal(time_ms + offset_ms, sql.BigInteger()) for offset_ms in offsets_ms)
+        like = self._columns.request_id.like
+        return sql.case(
+            (like(f"{REQUEST_ID_PREFIX}%{REQUEST_ID_SUFFIX}"), change),
+            (like(f"{REQUEST_ID_PREFIX}%"), earlier),
+            else_=plain,
+        )
 
     def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
         ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]

@@ -82,21 +82,22 @@ class Table(Protocol):
     def failures(self) -> tuple[type[Exception], ...]:
         """The exception classes that report a failure of the database, which a relay logs without a traceback."""
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool, with_schedules: bool) -> Sequence[tuple[int, int, int]]:
-        """Returns the id, the size of the job and `due_ms` of up to `limit` due rows.
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
+        """Returns the id and the size of the job of up to `limit` due rows.
 
         Rows without an error come in the order of their ids. Rows with an error come in the order of `due_ms`, so that
-        they take turns. `with_schedules` includes the changes of named schedules.
+        they take turns.
         """
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         """Claims those of the rows that are still due, and returns them by id. The claim is committed on return."""
 
     def claimed_between(
-        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int, *, set_aside: bool
     ) -> Sequence[Claimed]:
         """Returns the handlers' first `limit` waiting rows between the ids that any relay has ever claimed, by id.
 
+        The changes of named schedules count as claimed. With `set_aside`, it returns such rows instead of waiting ones.
         It returns fewer if they are large; see `ids_that_fit`.
         """
 
@@ -175,9 +176,13 @@ def _new_row(spec: JobSpec, namespace: str, request_id: str) -> dict[str, Any]:
 
 
 def _checked_job(spec: JobSpec, namespace: str, request_id: str = "") -> job_pb2.Job:
-    """Builds the job, and applies the nodes' own checks to everything but its schedule. Raises InvalidField."""
     require(spec, JobSpec, "job")
-    job = attach_rules(convert.job_message(spec, namespace), spec.payload)
+    check_job(job := attach_rules(convert.job_message(spec, namespace), spec.payload), request_id)
+    return job
+
+
+def check_job(job: job_pb2.Job, request_id: str = "") -> None:
+    """Applies the nodes' own checks to everything but the job's schedule. Raises InvalidField."""
     if (count := len(job.labels)) > LABELS_MAX_COUNT:
         raise InvalidField(f"has {count} entries; at most {LABELS_MAX_COUNT} are allowed", field="labels")
     try:
@@ -189,4 +194,3 @@ def _checked_job(spec: JobSpec, namespace: str, request_id: str = "") -> job_pb2
             validate.check_label(key, value)
     except node_errors.InvalidField as error:
         raise InvalidField(error.message, field=error.field) from None
-    return job

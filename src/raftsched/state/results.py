@@ -59,6 +59,27 @@ class CreatedEach:
     results: "Sequence[JobsCreated | KeyConflict | Rejected]"
 
 
+@dataclass(slots=True)
+class ScheduleOutcome:
+    """How far one request of ChangeSchedules has come. Edits beyond `found` were not applied."""
+
+    # For each applied edit: how many schedules it has found, or for a refresh how many it has changed.
+    found: bytearray = field(default_factory=bytearray)
+    # The position after which a removal by prefix must continue; empty if it is complete.
+    after: bytes = b""
+    # Why the next edit was refused.
+    error: RaftschedError | None = None
+    # The executions of removed schedules that workers have leased, but may not have started.
+    leased: "list[CancelNeedsWorker]" = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class SchedulesChanged:
+    """The result of ChangeSchedules: one outcome for each request, in the command's order."""
+
+    outcomes: Sequence[ScheduleOutcome]
+
+
 @dataclass(frozen=True, slots=True)
 class JobCancelled:
     """The job is CANCELLED, by this request or an earlier one."""
@@ -375,6 +396,7 @@ Result = (
     | Repeated
     | JobsCreated
     | CreatedEach
+    | SchedulesChanged
     | KeyConflict
     | JobCancelled
     | JobsCancelled

@@ -224,6 +224,8 @@ class Reads(Reader, Protocol):
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]: ...
 
+    def entries(self, table: lmdb._Database) -> int: ...
+
 
 def level_of(reader: Reader) -> int:
     """Returns the level of the state that a view or the writer sees."""

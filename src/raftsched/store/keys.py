@@ -255,8 +255,9 @@ EXTRA_PREDECESSOR = 18
 EXTRA_COMPLETED_PAUSE = 19
 EXTRA_UPSTREAM_FAILED = 20
 EXTRA_KEY = 21
+EXTRA_SCHEDULE_RECORD = 22
 # The highest kind of extra.
-EXTRA_LAST = 21
+EXTRA_LAST = 22
 
 
 def extra(packed_job: bytes, kind: int) -> bytes:

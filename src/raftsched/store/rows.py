@@ -57,7 +57,8 @@ JOB_BLOCKED_PAUSED = 9
 PAUSED_STATES = (JOB_PAUSED, JOB_BLOCKED_PAUSED)
 # In these states, a job with a schedule still has ticks to come.
 TICKING_STATES = (JOB_WAITING, JOB_AWAITING_TICKS, JOB_PAUSED)
-# A recurring job whose schedule has ended, or that has run max_runs times.
+# A recurring job whose schedule has ended, or that has run max_runs times. Also a named schedule with a single date,
+# if it has let that date pass, or if retention has removed its execution.
 JOB_COMPLETED = 6
 
 # due: see due/ranges.py. An entry's type says whether it is a one-off's occurrence, a recurring job's tick, or a retry.
@@ -152,6 +153,7 @@ RETENTION = struct.Struct(">QB")
 #   and its least interval between two such runs has postponed that row. Also for a job with a key that has kept its
 #   position there; see state/rules/job_keys/replacing.py.
 # * EXTRA_COMPLETED_PAUSE: paused_ms u64 of a pause that stops the overlap queue and backfill of a COMPLETED job.
+#   A named schedule that has fired for its single date may have it too.
 # * EXTRA_WORKFLOW: the workflow of which the job is a step, u64.
 # * EXTRA_TICK_NUMBER: the number (see the table `ticks`) of a paused job's next tick, u64.
 # * EXTRA_OUT_OF_ORDER: empty; see keys.extra_out_of_order.
@@ -169,6 +171,7 @@ RETENTION = struct.Struct(">QB")
 #   Only levels 1 to 3 write it.
 # * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
 # * EXTRA_KEY: see store/jobs/key_rows.py.
+# * EXTRA_SCHEDULE_RECORD: see store/jobs/schedule_records.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
@@ -191,6 +194,10 @@ CALENDAR = struct.Struct(">Q")
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")
 
+
+# idempotency, for changes of named schedules: fingerprint 16 bytes, n u16, then n × the number of schedules that a
+#   change has found u8, then the key at which a removal by prefix continues
+SCHEDULES_CHANGED = struct.Struct(">16sH")
 
 TEXT_LENGTH = struct.Struct(">H")
 
@@ -253,6 +260,11 @@ class JobRow:
 
 def job_name(job_row: bytes) -> str:
     return job_row[JOB.size : JOB.size + int.from_bytes(job_row[JOB_NAME_BYTES])].decode()
+
+
+def job_labels(job_row: bytes) -> bytes:
+    """Returns the job's labels in their packed form."""
+    return job_row[JOB.size + int.from_bytes(job_row[JOB_NAME_BYTES]) :]
 
 
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:

@@ -82,7 +82,8 @@ class LocalCluster:
             self._node = self._on_node(_start_node(directory, now_ms))
             stack.callback(lambda: self._on_node(_stop_node(self._node)))
             channel = cast("grpc.aio.Channel", LocalChannel(self._node))
-            stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE)))
+            cluster = stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE, lambda: self._node.now_ms)
+            stack.enter_context(stand_in.serving(cluster))
             # The event loop for the asynchronous handlers of a blocking test. It is created on first use.
             self._runner = asyncio.Runner(loop_factory=lambda: with_real_time(asyncio.new_event_loop()))
             stack.callback(self._runner.close)

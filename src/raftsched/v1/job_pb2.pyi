@@ -518,16 +518,18 @@ class SendJobsRequest(_message.Message):
     def __init__(self, sends: _Optional[_Iterable[_Union[Send, _Mapping]]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class Send(_message.Message):
-    __slots__ = ("request", "traceparent", "tracestate", "id_only")
+    __slots__ = ("request", "traceparent", "tracestate", "id_only", "change_schedules")
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     ID_ONLY_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     request: CreateJobRequest
     traceparent: str
     tracestate: str
     id_only: bool
-    def __init__(self, request: _Optional[_Union[CreateJobRequest, _Mapping]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., id_only: bool = ...) -> None: ...
+    change_schedules: ChangeSchedulesRequest
+    def __init__(self, request: _Optional[_Union[CreateJobRequest, _Mapping]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., id_only: bool = ..., change_schedules: _Optional[_Union[ChangeSchedulesRequest, _Mapping]] = ...) -> None: ...
 
 class SendJobsResponse(_message.Message):
     __slots__ = ("outcomes",)
@@ -536,12 +538,14 @@ class SendJobsResponse(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[_Union[CreateOutcome, _Mapping]]] = ...) -> None: ...
 
 class CreateOutcome(_message.Message):
-    __slots__ = ("created", "error")
+    __slots__ = ("created", "error", "changed_schedules")
     CREATED_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     created: CreateJobResponse
     error: CreateError
-    def __init__(self, created: _Optional[_Union[CreateJobResponse, _Mapping]] = ..., error: _Optional[_Union[CreateError, _Mapping]] = ...) -> None: ...
+    changed_schedules: ChangeSchedulesResponse
+    def __init__(self, created: _Optional[_Union[CreateJobResponse, _Mapping]] = ..., error: _Optional[_Union[CreateError, _Mapping]] = ..., changed_schedules: _Optional[_Union[ChangeSchedulesResponse, _Mapping]] = ...) -> None: ...
 
 class CreateError(_message.Message):
     __slots__ = ("code", "message", "details")
@@ -886,3 +890,148 @@ class DeleteJobResponse(_message.Message):
     INDEX_FIELD_NUMBER: _ClassVar[int]
     index: int
     def __init__(self, index: _Optional[int] = ...) -> None: ...
+
+class ScheduleChange(_message.Message):
+    __slots__ = ("handler", "name", "save", "remove", "remove_all", "paused", "task_version", "own_settings", "age", "page_token")
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SAVE_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_ALL_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    TASK_VERSION_FIELD_NUMBER: _ClassVar[int]
+    OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    AGE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    handler: str
+    name: str
+    save: Job
+    remove: bool
+    remove_all: bool
+    paused: bool
+    task_version: str
+    own_settings: _containers.RepeatedScalarFieldContainer[str]
+    age: _duration_pb2.Duration
+    page_token: str
+    def __init__(self, handler: _Optional[str] = ..., name: _Optional[str] = ..., save: _Optional[_Union[Job, _Mapping]] = ..., remove: bool = ..., remove_all: bool = ..., paused: bool = ..., task_version: _Optional[str] = ..., own_settings: _Optional[_Iterable[str]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ChangeSchedulesRequest(_message.Message):
+    __slots__ = ("namespace", "changes", "request_id")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    changes: _containers.RepeatedCompositeFieldContainer[ScheduleChange]
+    request_id: str
+    def __init__(self, namespace: _Optional[str] = ..., changes: _Optional[_Iterable[_Union[ScheduleChange, _Mapping]]] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class ChangeSchedulesResponse(_message.Message):
+    __slots__ = ("results", "index")
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[ScheduleResult]
+    index: int
+    def __init__(self, results: _Optional[_Iterable[_Union[ScheduleResult, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class ScheduleResult(_message.Message):
+    __slots__ = ("existed", "job_id", "next_run_time", "removed", "next_page_token")
+    EXISTED_FIELD_NUMBER: _ClassVar[int]
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    NEXT_RUN_TIME_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    existed: bool
+    job_id: int
+    next_run_time: _timestamp_pb2.Timestamp
+    removed: int
+    next_page_token: str
+    def __init__(self, existed: bool = ..., job_id: _Optional[int] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., removed: _Optional[int] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class ListSchedulesRequest(_message.Message):
+    __slots__ = ("namespace", "handler", "prefix", "page_size", "page_token", "read")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    handler: str
+    prefix: str
+    page_size: int
+    page_token: str
+    read: ReadOptions
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+
+class ListSchedulesResponse(_message.Message):
+    __slots__ = ("jobs", "next_page_token", "index")
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    jobs: _containers.RepeatedCompositeFieldContainer[Job]
+    next_page_token: str
+    index: int
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+
+class TaskSettings(_message.Message):
+    __slots__ = ("job", "version")
+    JOB_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    job: Job
+    version: str
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., version: _Optional[str] = ...) -> None: ...
+
+class RefreshSchedulesRequest(_message.Message):
+    __slots__ = ("namespace", "task", "settings", "page_token")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    TASK_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    task: TaskSettings
+    settings: _containers.RepeatedScalarFieldContainer[str]
+    page_token: str
+    def __init__(self, namespace: _Optional[str] = ..., task: _Optional[_Union[TaskSettings, _Mapping]] = ..., settings: _Optional[_Iterable[str]] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class RefreshSchedulesResponse(_message.Message):
+    __slots__ = ("changed", "conflicts", "next_page_token", "index")
+    class ConflictsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    CONFLICTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    changed: int
+    conflicts: _containers.ScalarMap[str, str]
+    next_page_token: str
+    index: int
+    def __init__(self, changed: _Optional[int] = ..., conflicts: _Optional[_Mapping[str, str]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+
+class CheckSchedulesRequest(_message.Message):
+    __slots__ = ("namespace", "tasks")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    TASKS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    tasks: _containers.RepeatedCompositeFieldContainer[TaskSettings]
+    def __init__(self, namespace: _Optional[str] = ..., tasks: _Optional[_Iterable[_Union[TaskSettings, _Mapping]]] = ...) -> None: ...
+
+class CheckSchedulesResponse(_message.Message):
+    __slots__ = ("needs",)
+    NEEDS_FIELD_NUMBER: _ClassVar[int]
+    needs: _containers.RepeatedCompositeFieldContainer[ScheduleNeeds]
+    def __init__(self, needs: _Optional[_Iterable[_Union[ScheduleNeeds, _Mapping]]] = ...) -> None: ...
+
+class ScheduleNeeds(_message.Message):
+    __slots__ = ("handler", "refresh", "queues")
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    REFRESH_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    handler: str
+    refresh: bool
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, handler: _Optional[str] = ..., refresh: bool = ..., queues: _Optional[_Iterable[str]] = ...) -> None: ...

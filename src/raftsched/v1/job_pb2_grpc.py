@@ -115,6 +115,26 @@ class JobServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_job__pb2.PreviewScheduleRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_job__pb2.PreviewScheduleResponse.FromString,
                 _registered_method=True)
+        self.ChangeSchedules = channel.unary_unary(
+                '/raftsched.v1.JobService/ChangeSchedules',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.ChangeSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.ChangeSchedulesResponse.FromString,
+                _registered_method=True)
+        self.ListSchedules = channel.unary_unary(
+                '/raftsched.v1.JobService/ListSchedules',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.ListSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.ListSchedulesResponse.FromString,
+                _registered_method=True)
+        self.RefreshSchedules = channel.unary_unary(
+                '/raftsched.v1.JobService/RefreshSchedules',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.RefreshSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.RefreshSchedulesResponse.FromString,
+                _registered_method=True)
+        self.CheckSchedules = channel.unary_unary(
+                '/raftsched.v1.JobService/CheckSchedules',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.CheckSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.CheckSchedulesResponse.FromString,
+                _registered_method=True)
 
 
 class JobServiceServicer(object):
@@ -203,7 +223,7 @@ class JobServiceServicer(object):
 
     def ResumeJob(self, request, context):
         """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-        Fails with FAILED_PRECONDITION for a job that will not run again.
+        Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -232,6 +252,36 @@ class JobServiceServicer(object):
 
     def PreviewSchedule(self, request, context):
         """Returns the times at which a job would run, without registering it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeSchedules(self, request, context):
+        """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+        state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListSchedules(self, request, context):
+        """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RefreshSchedules(self, request, context):
+        """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+        meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CheckSchedules(self, request, context):
+        """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -314,6 +364,26 @@ def add_JobServiceServicer_to_server(servicer, server):
                     servicer.PreviewSchedule,
                     request_deserializer=raftsched_dot_v1_dot_job__pb2.PreviewScheduleRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_job__pb2.PreviewScheduleResponse.SerializeToString,
+            ),
+            'ChangeSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.ChangeSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.ChangeSchedulesResponse.SerializeToString,
+            ),
+            'ListSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.ListSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.ListSchedulesResponse.SerializeToString,
+            ),
+            'RefreshSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.RefreshSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.RefreshSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.RefreshSchedulesResponse.SerializeToString,
+            ),
+            'CheckSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.CheckSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.CheckSchedulesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -727,6 +797,114 @@ class JobService(object):
             '/raftsched.v1.JobService/PreviewSchedule',
             raftsched_dot_v1_dot_job__pb2.PreviewScheduleRequest.SerializeToString,
             raftsched_dot_v1_dot_job__pb2.PreviewScheduleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangeSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.JobService/ChangeSchedules',
+            raftsched_dot_v1_dot_job__pb2.ChangeSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.ChangeSchedulesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.JobService/ListSchedules',
+            raftsched_dot_v1_dot_job__pb2.ListSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.ListSchedulesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RefreshSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.JobService/RefreshSchedules',
+            raftsched_dot_v1_dot_job__pb2.RefreshSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.RefreshSchedulesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.JobService/CheckSchedules',
+            raftsched_dot_v1_dot_job__pb2.CheckSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.CheckSchedulesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -69,7 +69,7 @@ class JobServiceStub:
     """
     ResumeJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.ResumeJobRequest, _job_pb2.ResumeJobResponse]
     """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-    Fails with FAILED_PRECONDITION for a job that will not run again.
+    Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
     """
     TriggerJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.TriggerJobRequest, _job_pb2.TriggerJobResponse]
     """Runs a job now, outside its schedule. The job's overlap policy applies."""
@@ -79,6 +79,18 @@ class JobServiceStub:
     """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
     PreviewSchedule: _grpc.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]
     """Returns the times at which a job would run, without registering it."""
+    ChangeSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]
+    """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+    state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+    """
+    ListSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.ListSchedulesRequest, _job_pb2.ListSchedulesResponse]
+    """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short."""
+    RefreshSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.RefreshSchedulesRequest, _job_pb2.RefreshSchedulesResponse]
+    """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+    meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+    """
+    CheckSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.CheckSchedulesRequest, _job_pb2.CheckSchedulesResponse]
+    """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
 
 @_typing.type_check_only
 class JobServiceAsyncStub(JobServiceStub):
@@ -121,7 +133,7 @@ class JobServiceAsyncStub(JobServiceStub):
     """
     ResumeJob: _aio.UnaryUnaryMultiCallable[_job_pb2.ResumeJobRequest, _job_pb2.ResumeJobResponse]  # type: ignore[assignment]
     """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-    Fails with FAILED_PRECONDITION for a job that will not run again.
+    Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
     """
     TriggerJob: _aio.UnaryUnaryMultiCallable[_job_pb2.TriggerJobRequest, _job_pb2.TriggerJobResponse]  # type: ignore[assignment]
     """Runs a job now, outside its schedule. The job's overlap policy applies."""
@@ -131,6 +143,18 @@ class JobServiceAsyncStub(JobServiceStub):
     """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
     PreviewSchedule: _aio.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]  # type: ignore[assignment]
     """Returns the times at which a job would run, without registering it."""
+    ChangeSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]  # type: ignore[assignment]
+    """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+    state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+    """
+    ListSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.ListSchedulesRequest, _job_pb2.ListSchedulesResponse]  # type: ignore[assignment]
+    """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short."""
+    RefreshSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.RefreshSchedulesRequest, _job_pb2.RefreshSchedulesResponse]  # type: ignore[assignment]
+    """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+    meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+    """
+    CheckSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.CheckSchedulesRequest, _job_pb2.CheckSchedulesResponse]  # type: ignore[assignment]
+    """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
 
 class JobServiceServicer(metaclass=_abc_1.ABCMeta):
     """A job says what to run and when. Every node accepts every call.
@@ -236,7 +260,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.ResumeJobResponse, _abc.Awaitable[_job_pb2.ResumeJobResponse]]:
         """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-        Fails with FAILED_PRECONDITION for a job that will not run again.
+        Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
         """
 
     @_abc_1.abstractmethod
@@ -270,5 +294,41 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.PreviewScheduleResponse, _abc.Awaitable[_job_pb2.PreviewScheduleResponse]]:
         """Returns the times at which a job would run, without registering it."""
+
+    @_abc_1.abstractmethod
+    def ChangeSchedules(
+        self,
+        request: _job_pb2.ChangeSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_job_pb2.ChangeSchedulesResponse, _abc.Awaitable[_job_pb2.ChangeSchedulesResponse]]:
+        """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+        state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+        """
+
+    @_abc_1.abstractmethod
+    def ListSchedules(
+        self,
+        request: _job_pb2.ListSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_job_pb2.ListSchedulesResponse, _abc.Awaitable[_job_pb2.ListSchedulesResponse]]:
+        """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short."""
+
+    @_abc_1.abstractmethod
+    def RefreshSchedules(
+        self,
+        request: _job_pb2.RefreshSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_job_pb2.RefreshSchedulesResponse, _abc.Awaitable[_job_pb2.RefreshSchedulesResponse]]:
+        """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+        meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+        """
+
+    @_abc_1.abstractmethod
+    def CheckSchedules(
+        self,
+        request: _job_pb2.CheckSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_job_pb2.CheckSchedulesResponse, _abc.Awaitable[_job_pb2.CheckSchedulesResponse]]:
+        """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
 
 def add_JobServiceServicer_to_server(servicer: JobServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

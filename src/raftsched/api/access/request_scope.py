@@ -71,7 +71,7 @@ _HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlert
 
 # In these messages an empty namespace means all namespaces. Elsewhere it means that of the enclosing message, or
 # "default".
-_EMPTY_MEANS_ALL = re.compile(r".*Filter|Grant|RevokeGrantRequest|List(?!Calendars|DeadLetters).*Request")
+_EMPTY_MEANS_ALL = re.compile(r".*Filter|Grant|RevokeGrantRequest|List(?!Calendars|DeadLetters|Schedules).*Request")
 
 
 def kind_of_id_field(field: Any) -> Kind | None:

@@ -67,11 +67,13 @@ UNCHECKED_PREFIX = "/grpc.health.v1.Health/"
 
 _SERVICES: dict[str, dict[Rule, str]] = {
     "Job": {
-        _VIEW: "GetJob ListJobs PreviewSchedule",
+        _ANYONE: "CheckSchedules",
+        _VIEW: "GetJob ListJobs ListSchedules PreviewSchedule",
         _STOP: "PauseJob CancelJob CancelJobsByKey",
         _START: "ResumeJob TriggerJob",
         _EDIT: "DeleteJob",
-        _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs SendJobs UpdateJob RescheduleJob",
+        _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs SendJobs UpdateJob RescheduleJob ChangeSchedules"
+        " RefreshSchedules",
     },
     "Execution": {
         # Workers may call this too, because handlers read the results of their upstream jobs.

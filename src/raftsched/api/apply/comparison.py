@@ -16,11 +16,11 @@ from raftsched.api.apply.plans import PlanContext
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
 from raftsched.api.jobs.update import update_command
-from raftsched.api.schedules.recurrence import schedule_of_cron
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs import delays, validate
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.inputs.settings import job_settings, profile_bytes
+from raftsched.inputs.timing import interval_ms, schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
@@ -57,6 +57,25 @@ def asked_times(job: job_pb2.Job) -> command_pb2.AskedTimes:
         if job.interval.HasField("end") and job.interval.end.ToMilliseconds() <= job.interval.start.ToMilliseconds():
             raise InvalidField("not later than the start", field="interval.end")
     return asked
+
+
+def with_stored_bounds(
+    job: job_pb2.Job, stored: JobRecord, before: command_pb2.AskedTimes | None, now_ms: int
+) -> job_pb2.Job:
+    """Returns a copy of the job with absolute times. A start or end delay that is as `before` gives the stored time."""
+    asked, timed = asked_times(job), delays.with_times(job, now_ms)
+    before = asked if before is None else before
+    if stored.schedule is not None and recurs(job):
+        series = timed.cron if job.HasField("cron") else timed.interval
+        if job.HasField("end_delay") and asked.end == before.end and stored.schedule.end_ms:
+            series.end.FromMilliseconds(stored.schedule.end_ms)
+        if job.HasField("start_delay") and asked.start == before.start:
+            series.ClearField("start")
+            if stored.schedule.start_ms:
+                series.start.FromMilliseconds(stored.schedule.start_ms)
+            elif stored.schedule.every_ms and not stored.row.last_execution and stored.row.scheduled_for_ms > now_ms:
+                series.start.FromMilliseconds(stored.row.scheduled_for_ms)
+    return timed
 
 
 def asks_for_another_run(
@@ -106,19 +125,7 @@ class Comparison:
         self._stored, self._now_ms = stored, now_ms
         asked = asked_times(job)
         before = asked if before is None else before
-        self.job = delays.with_times(job, now_ms)
-        if stored.schedule is not None and recurs(job):
-            series = self.job.cron if job.HasField("cron") else self.job.interval
-            if job.HasField("end_delay") and asked.end == before.end and stored.schedule.end_ms:
-                series.end.FromMilliseconds(stored.schedule.end_ms)
-            if job.HasField("start_delay") and asked.start == before.start:
-                series.ClearField("start")
-                if stored.schedule.start_ms:
-                    series.start.FromMilliseconds(stored.schedule.start_ms)
-                elif (
-                    stored.schedule.every_ms and not stored.row.last_execution and stored.row.scheduled_for_ms > now_ms
-                ):
-                    series.start.FromMilliseconds(stored.row.scheduled_for_ms)
+        self.job = with_stored_bounds(job, stored, before, now_ms)
         self._schedule = self._wanted_schedule()
         # Whether the one-off's run time or the interval's phase (the offset of its ticks) changes.
         self._moves = False
@@ -214,9 +221,8 @@ class Comparison:
             return schedule
         if not job.HasField("interval"):
             return None
-        low_ms, high_ms = limits.INTERVAL_MIN_MS, limits.INTERVAL_MAX_MS
         return command_pb2.Schedule(
-            every_ms=validate.duration_ms(job.interval.every, "interval.every", low_ms=low_ms, high_ms=high_ms),
+            every_ms=interval_ms(job.interval),
             end_ms=validate.timestamp_ms(job.interval.end, "interval.end"),
         )
 

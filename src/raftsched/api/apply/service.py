@@ -17,6 +17,8 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import listed_job
+from raftsched.api.named_schedules.earlier_requests import EarlierRequests
+from raftsched.api.named_schedules.service import NamedSchedules
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.model import levels
@@ -36,6 +38,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         self._wall_ms = wall_ms
         self._planners = asyncio.Semaphore(_PLANNERS)
         self._task_schedules = TaskSchedules(gate, wall_ms, self._planners)
+        self._earlier = EarlierRequests(gate, NamedSchedules(gate, wall_ms))
 
     async def Apply(self, request: apply_pb2.ApplyRequest, context: RpcContext) -> apply_pb2.ApplyResponse:
         request.namespace = request.namespace or DEFAULT_NAMESPACE
@@ -47,6 +50,8 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         if request.HasField("request_id") or request.remember_request:
             validate.check_request_id(request.request_id)
         await require_level(levels.APPLY, self._gate, context)
+        if response := await self._earlier.apply(request, context):
+            return response
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()
         return apply_pb2.ApplyResponse(results=results, index=self._gate.response_index)
 

@@ -52,10 +52,11 @@ MAX_CALLS = 2_000
 MAX_OTHER_REQUEST_BYTES = 1 << 20
 MAX_JOB_REQUEST_BYTES = PAYLOAD_MAX_BYTES + MAX_OTHER_REQUEST_BYTES
 PAYLOAD_ADVICE = f"A payload may have {PAYLOAD_MAX_BYTES >> 20} MiB: {STORE_ELSEWHERE}, or send fewer jobs at once."
-# The first two requests may be as large as the transport allows (server.py). Their services then check the lower limit
-# on the size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
+# The first three requests may be as large as the transport allows (server.py). Their services then check the lower
+# limit on the size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
 MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
+    "/raftsched.v1.JobService/ChangeSchedules": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
     # An apply becomes many log entries, so this is the only limit on its total size.
     "/raftsched.v1.ApplyService/Apply": 16 << 20,

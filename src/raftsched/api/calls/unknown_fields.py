@@ -22,6 +22,7 @@ _CHECKED_BY_SERVICES = frozenset(
         job_pb2.CreateJobRequest,
         job_pb2.BatchCreateJobsRequest,
         job_pb2.BulkCreateJobsRequest,
+        job_pb2.ChangeSchedulesRequest,
         workflow_pb2.CreateWorkflowRequest,
         apply_pb2.ApplyRequest,
         apply_pb2.EnsureJobRequest,

@@ -21,11 +21,7 @@ from raftsched.api.calls.abandonment import stop_if_abandoned
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
 from raftsched.api.jobs.new_schedules import NewSchedules, Times
 from raftsched.api.schedules.jitter import AROUND, check_window
-from raftsched.api.schedules.recurrence import (
-    check_catch_up_interval,
-    is_hashed_cron,
-    no_calendar,
-)
+from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import delays, job_keys, validate
 from raftsched.inputs.settings import (
     DEFAULT_NAMESPACE,
@@ -33,6 +29,7 @@ from raftsched.inputs.settings import (
     job_settings,
     profile_template,
 )
+from raftsched.inputs.timing import check_catch_up_interval, is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
 from raftsched.model import limits

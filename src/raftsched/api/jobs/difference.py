@@ -1,8 +1,6 @@
 """Names the fields in which a repeated request differs from the job that its request id has created."""
 
-from raftsched.api.schedules.recurrence import (
-    cron_difference,
-)
+from raftsched.api.schedules.recurrence import cron_difference
 from raftsched.inputs import delays, validate
 from raftsched.inputs.settings import (
     job_settings,
@@ -76,7 +74,7 @@ def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
 
 
 def _every_as_interval(job: job_pb2.Job) -> job_pb2.Job:
-    every = cron_input.every_ms(job.cron.expression) if job.WhichOneof("schedule") == "cron" else None
+    every = cron_input.every_ms(job.cron.expression) if job.HasField("cron") and not job.cron.time_zone else None
     if every is None:
         return job
     interval = job_pb2.Job(interval=job_pb2.Interval())

@@ -12,6 +12,8 @@ from raftsched.store.jobs import profile_rows
 
 def profiles_of(command: command_pb2.Command) -> list[bytes]:
     """Returns the serialized profiles of the jobs that a command of any kind creates."""
+    if command.HasField("change_schedules"):
+        return command.change_schedules.jobs.profiles[:]
     return (command.ensure.create if command.HasField("ensure") else command.create_jobs).profiles[:]
 
 

@@ -6,20 +6,14 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.jobs.dependencies import WaitsFor
 from raftsched.api.schedules.cached_crons import simple_cron
-from raftsched.api.schedules.recurrence import (
-    CronKey,
-    cron_key,
-    interval_end_ms,
-    new_schedule,
-    schedule_of_cron,
-)
-from raftsched.inputs import delays, validate
+from raftsched.api.schedules.recurrence import CronKey, cron_key, new_schedule
+from raftsched.inputs import delays
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.settings import (
     DEFAULT_NAMESPACE,
 )
+from raftsched.inputs.timing import bounded_ms, interval_end_ms, interval_ms, schedule_of_cron
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import first_interval_tick
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -100,8 +94,7 @@ class NewSchedules:
         if kind == "delay":
             delay_ms = delays.delay_ms(job, "delay")
             return delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
-        asked_ms = validate.timestamp_ms(job.run_at, "run_at")
-        _refuse_far_future(asked_ms, self._now_ms, "run_at")
+        asked_ms = bounded_ms(job.run_at, "run_at", self._now_ms)
         return asked_ms, max(asked_ms, self._now_ms)
 
     def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
@@ -123,13 +116,10 @@ class NewSchedules:
 
     def _interval(self, interval: job_pb2.Interval, bounds: delays.Bounds) -> tuple[int, int, int]:
         """Validates and adds an interval schedule. Returns its index, the requested start, and the first tick."""
-        every_ms = validate.duration_ms(
-            interval.every, "interval.every", low_ms=limits.INTERVAL_MIN_MS, high_ms=limits.INTERVAL_MAX_MS
-        )
+        every_ms = interval_ms(interval)
         start_ms, asked_ms = None, _UNSET_MS
         if interval.HasField("start"):
-            start_ms = asked_ms = validate.timestamp_ms(interval.start, "interval.start")
-            _refuse_far_future(start_ms, self._now_ms, "interval.start")
+            start_ms = asked_ms = bounded_ms(interval.start, "interval.start", self._now_ms)
         if bounds.start_ms:
             asked_ms = delays.ORIGIN_MS + bounds.start_ms
         first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
@@ -169,11 +159,4 @@ class NewSchedules:
 
 def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
     """Converts a requested time to milliseconds, replacing a past time by `now_ms`. Raises InvalidField."""
-    asked_ms = validate.timestamp_ms(time, field)
-    _refuse_far_future(asked_ms, now_ms, field)
-    return max(asked_ms, now_ms)
-
-
-def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
-    if time_ms > now_ms + limits.HORIZON_MS:
-        raise InvalidField(f"more than {validate.duration_text(limits.HORIZON_MS)} from now", field=field)
+    return max(bounded_ms(time, field, now_ms), now_ms)

@@ -10,6 +10,7 @@ from google.protobuf.field_mask_pb2 import FieldMask
 
 from raftsched.model import cron_input
 from raftsched.model.errors import InvalidField
+from raftsched.model.recurrence import days_of_interval
 from raftsched.v1 import job_pb2
 
 _SERIES = ("cron", "interval")
@@ -74,7 +75,9 @@ def _merge_series(
     Returns "cron" or "interval", since the update may change the kind of schedule.
     """
     before = stored.WhichOneof("schedule")
-    every_ms = _every_ms(given, parts)
+    # An `@every` with a time zone stays a cron schedule.
+    is_zoned = getattr(given, "time_zone", "") if "time_zone" in parts else days_of_interval(stored.cron.expression)
+    every_ms = None if is_zoned else _every_ms(given, parts)
     kind = "interval" if every_ms is not None or "every" in parts else "cron" if "expression" in parts else before
     if kind not in _SERIES:
         raise InvalidField("the job has no cron or interval schedule; give it one too", field=f"job.{min(parts)}")

@@ -1,7 +1,8 @@
 """JobService: creates, reads, lists and cancels jobs, and previews schedules.
 
 BatchCreateJobs creates many jobs atomically, under one request id. CreateJob creates one, and BulkCreateJobs and
-SendJobs carry many such requests; `creator.py` does the work. Existing jobs are changed in `lifecycle.py`.
+SendJobs carry many such requests; `creator.py` does the work. Existing jobs are changed in `lifecycle.py`, and
+named schedules in `api/named_schedules/`.
 """
 
 import asyncio
@@ -28,6 +29,7 @@ from raftsched.api.jobs.messages import counts_message, job_message, listed_job
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job
 from raftsched.api.jobs.send_batches import Send
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
+from raftsched.api.named_schedules.service import NamedSchedules
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
 from raftsched.inputs.job_keys import cancel_command
@@ -68,6 +70,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self._wall_ms = wall_ms
         self._cancelling = ShieldedTasks()
         self._creator = Creator(gate, wall_ms)
+        self._schedules = NamedSchedules(gate, wall_ms)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
         response = job_pb2.CreateJobResponse()
@@ -93,15 +96,21 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         refuse_own_unknown_fields(request)
         _check_count(sends := request.sends[:], "sends")
         began_s, call, response = monotonic(), call_of(context), job_pb2.SendJobsResponse()
-        admitted, outcomes = [], []
+        admitted, outcomes, changes = [], [], []
         for send in sends:
             outcome = response.outcomes.add()
+            is_change = send.HasField("change_schedules")
             try:
                 refuse_own_unknown_fields(send)
+                if is_change and send.HasField("request"):
+                    raise InvalidField("excludes request; set only one of them", field="change_schedules")
                 if call is not None:
-                    await call.guard.admit_part(call, send.request)
+                    await call.guard.admit_part(call, send.change_schedules if is_change else send.request)
             except RaftschedError as error:
                 _refuse(outcome, error, context, SEND_JOBS, began_s)
+                continue
+            if is_change:
+                changes.append((send.change_schedules, outcome))
             else:
                 trace = send.traceparent and joined_trace(send.traceparent, send.tracestate)
                 admitted.append(Send(send.request, trace, send.id_only))
@@ -110,7 +119,43 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             errors = await self._creator.create_each(admitted, [one.created for one in outcomes], context)
             for at, failure in errors.items():
                 _refuse(outcomes[at], failure, context, SEND_JOBS, began_s)
+        if len(changes) == 1:
+            await self._change_part(*changes[0], context, began_s)
+        elif changes:
+            await asyncio.gather(*(self._change_part(*one, context, began_s) for one in changes))
         return response
+
+    async def _change_part(
+        self,
+        request: job_pb2.ChangeSchedulesRequest,
+        outcome: job_pb2.CreateOutcome,
+        context: RpcContext,
+        began_s: float,
+    ) -> None:
+        try:
+            outcome.changed_schedules.CopyFrom(await self._schedules.change(request, context))
+        except RaftschedError as error:
+            _refuse(outcome, error, context, SEND_JOBS, began_s)
+
+    async def ChangeSchedules(
+        self, request: job_pb2.ChangeSchedulesRequest, context: RpcContext
+    ) -> job_pb2.ChangeSchedulesResponse:
+        return await self._schedules.change(request, context)
+
+    async def ListSchedules(
+        self, request: job_pb2.ListSchedulesRequest, context: RpcContext
+    ) -> job_pb2.ListSchedulesResponse:
+        return await self._schedules.list(request, context)
+
+    async def RefreshSchedules(
+        self, request: job_pb2.RefreshSchedulesRequest, context: RpcContext
+    ) -> job_pb2.RefreshSchedulesResponse:
+        return await self._schedules.refresh(request, context)
+
+    async def CheckSchedules(
+        self, request: job_pb2.CheckSchedulesRequest, context: RpcContext
+    ) -> job_pb2.CheckSchedulesResponse:
+        return await self._schedules.check(request, context)
 
     async def BatchCreateJobs(
         self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext

@@ -11,21 +11,21 @@ from google.protobuf.message import Message
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
-from raftsched.api.schedules.recurrence import no_calendar, resolve_hashed
+from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.common.descriptors import is_list
-from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
+from raftsched.inputs.timing import resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.state.rules.occurrences.calendars import FindCalendar
+from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import get_declaration
-from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.store.jobs.schedule_records import is_saved_by_name
+from raftsched.v1 import job_pb2
 
 _SCHEDULES = ("run_at", "cron", "interval")
 _FIXED = ("namespace", "dependencies", "schedule", "key")
@@ -139,12 +139,10 @@ def check_identity_kept(view: View, stored: job_pb2.Job, request: job_pb2.Update
     The task would no longer find the job: `schedule` would add a second one, and `unschedule` would leave it running.
     """
     for name in ("handler", "name"):
-        if name in request.update_mask.paths and getattr(request.job, name) != getattr(stored, name):
-            key = declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, stored.namespace, stored.name)
-            declared = get_declaration(view, key)
-            if declared and declared.id == stored.id and is_named_schedule(stored.name, declared.owner):
-                message = "cannot be changed in a task's named schedule; schedule another one, and cancel this job"
-                raise InvalidField(message, field=f"job.{name}")
+        is_changed = name in request.update_mask.paths and getattr(request.job, name) != getattr(stored, name)
+        if is_changed and is_saved_by_name(view, keys.pack_id(stored.id), stored.namespace, stored.name):
+            message = "cannot be changed in a task's named schedule; schedule another one, and cancel this job"
+            raise InvalidField(message, field=f"job.{name}")
 
 
 def _with_times(request: job_pb2.UpdateJobRequest, now_ms: int) -> job_pb2.UpdateJobRequest:

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, schedule_of_cron
+from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.timing import is_hashed_cron, schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import CLOCK_SKEW_MS, MINUTE_MS, SECOND_MS
 from raftsched.model.schedule import INITIAL_TICKS, MIN_TICKS, TICK_HORIZON_MS, initial_ticks, ticks_after

@@ -8,7 +8,7 @@ the job's current schedule and the calendars as they are now, back to the time w
 from collections.abc import Sequence
 from itertools import groupby
 
-from raftsched.api.schedules.recurrence import ticks_per_day
+from raftsched.inputs.timing import ticks_per_day
 from raftsched.model.calendar_exclusions import excluded_by_calendars, may_exclude
 from raftsched.model.cron import parse_cron
 from raftsched.model.limits import DAY_MS

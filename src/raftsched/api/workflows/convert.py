@@ -8,9 +8,10 @@ from collections.abc import Sequence
 
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.dependencies import WaitsFor, check_count, checked_rule
-from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, resolve_hashed
+from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
+from raftsched.inputs.timing import is_hashed_cron, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import check_upstream_rule, topological_order, upstream_positions

@@ -286,15 +286,20 @@ class _Coalescer(ABC):
 
 def new_send(request: job_pb2.CreateJobRequest, *, id_only: bool) -> job_pb2.Send:
     """Returns a copy of the request with the current trace context."""
-    return job_pb2.Send(request=request, id_only=id_only, **tracing.trace_headers())
+    trace: dict[str, Any] = tracing.trace_headers()
+    return job_pb2.Send(request=request, id_only=id_only, **trace)
 
 
 class CreateCoalescer(_Coalescer):
-    """Coalesces single creates into the messages of SendJobs. Its pending requests are Send messages."""
+    """Coalesces single creates and changes of schedules into the messages of SendJobs. Its requests are Sends."""
 
     async def create(self, request: job_pb2.CreateJobRequest, *, id_only: bool) -> job_pb2.CreateJobResponse:
         in_bulk = None if blocking.is_active() else new_send(request, id_only=id_only)
         return await self.call(lambda stubs: partial(self._alone, stubs, id_only), request, in_bulk)
+
+    async def change_schedule(self, request: job_pb2.ChangeSchedulesRequest) -> job_pb2.ChangeSchedulesResponse:
+        in_bulk = None if blocking.is_active() else job_pb2.Send(change_schedules=request)
+        return await self.call(lambda stubs: partial(self._change_alone, stubs), request, in_bulk)
 
     def _capacity(self) -> int:
         return BULK_REQUESTS if len(self._in_flight) < MAX_CALLS else 0
@@ -309,6 +314,14 @@ class CreateCoalescer(_Coalescer):
         if not outcome.HasField("created"):
             raise from_refusal(outcome.error)
         return outcome.created
+
+    async def _change_alone(
+        self, stubs: Stubs, request: job_pb2.ChangeSchedulesRequest, **options: Any
+    ) -> job_pb2.ChangeSchedulesResponse:
+        (outcome,) = await self._outcomes(stubs, [job_pb2.Send(change_schedules=request)], **options)
+        if not outcome.HasField("changed_schedules"):
+            raise from_refusal(outcome.error)
+        return outcome.changed_schedules
 
     def _outcomes(
         self, stubs: Stubs, sends: list[job_pb2.Send], *, timeout: float, metadata: Metadata

@@ -102,6 +102,17 @@ class ClientPart:
         self._index = max(self._index, response.index)
         return response
 
+    async def _change_schedule(self, request: job_pb2.ChangeSchedulesRequest) -> job_pb2.ChangeSchedulesResponse:
+        """Sends a request with one change, together with concurrent ones and with creates."""
+        try:
+            with tracing.spans.call(request) if tracing.spans else nullcontext():
+                response = await self._creates.change_schedule(request)
+        except RaftschedError as error:
+            self._refused(error, request.request_id)
+            raise
+        self._index = max(self._index, response.index)
+        return response
+
     def _refused(self, error: RaftschedError, request_id: str) -> None:
         """Adds the request id to an error, and raises `_index` to the Raft index at which the request was rejected.
 

@@ -7,7 +7,8 @@ class JobState(StrEnum):
 
     * SCHEDULED: Waits for its next occurrence.
     * ACTIVE: A one-off whose execution is pending, leased, running or backing off.
-    * COMPLETED: A recurring job whose schedule has ended, or that has run max_runs times.
+    * COMPLETED: A recurring job whose schedule has ended, or that has run max_runs times. Also a named schedule with
+      `run_at`, once that time has passed and no execution of it is kept.
     * PAUSED: The job does not fire until it is resumed.
     * BLOCKED: Waits for the jobs it depends on.
     * UPSTREAM_FAILED: The job's rule cannot be met any more, unless an upstream's dead letter is replayed.

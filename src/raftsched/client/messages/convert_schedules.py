@@ -1,6 +1,7 @@
 """Converts job schedules and calendars to protobuf messages and back."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from datetime import date, datetime, timedelta
 from typing import cast
 
@@ -45,8 +46,12 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
             raise InvalidField("only a job with depends_on has a rule", field="rule")
         if member_name(values.DependencyRule, spec.rule, "rule") in ("ANY_SUCCESS", "ANY_FAILED"):
             raise InvalidField("can never be met, because depends_on is empty", field="rule")
+    if spec.time_zone and spec.every is not None:
+        spec = replace(spec, every=None, cron=zoned_interval(spec.every))
+        if spec.start is None:
+            raise InvalidField("an interval with a time zone needs its first day and time", field="start")
     if spec.time_zone and spec.cron is None:
-        raise InvalidField("only a cron schedule has a time zone", field="time_zone")
+        raise InvalidField("only a cron schedule or an interval of whole days has a time zone", field="time_zone")
     for field in _CRON_ONLY:
         if getattr(spec, field) not in ((), [], "UNSPECIFIED") and spec.cron is None:
             raise InvalidField("applies only to a cron schedule", field=field)
@@ -66,8 +71,16 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         _set_bound(job, bound, getattr(spec, bound))
 
 
+def zoned_interval(every: timedelta | float) -> str:
+    """Returns the cron expression for an interval with a time zone. Raises InvalidField."""
+    days, rest = divmod(as_duration(every, "every"), timedelta(days=1))
+    if rest or days < 1:
+        raise InvalidField("only an interval of whole days may have a time zone", field="time_zone")
+    return f"@every {days}d"
+
+
 def lacks_time_zone(spec: values.JobSpec) -> bool:
-    """Whether the spec has a `cron` without a time zone. `@every` and `rate()` take none, so they do not count."""
+    """Whether the spec has a `cron` without a time zone. `@every` and `rate()` need none, so they do not count."""
     is_cron = isinstance(spec.cron, str) and not spec.cron.lstrip().lower().startswith(("@every", "rate"))
     return is_cron and not spec.time_zone
 

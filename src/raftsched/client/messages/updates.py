@@ -14,7 +14,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import EtagMismatch, IdempotencyConflict, InvalidField, NodeTooOld
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.convert import job_message
-from raftsched.client.messages.convert_schedules import recurrence
+from raftsched.client.messages.convert_schedules import recurrence, zoned_interval
 from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import rest_of_timeout, stored_job, with_times
 from raftsched.client.types.values import JobSpec, Retention, RetryPolicy
@@ -41,6 +41,10 @@ _NO_ETAG = "none"
 def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
     """Returns a Job message with the new values, and the paths of its update mask. Raises InvalidField."""
     _check_names(changes, JobSpec, "")
+    if changes.get("every") is not None and changes.get("time_zone"):
+        changes = {name: one for name, one in changes.items() if name != "every"} | {
+            "cron": zoned_interval(changes["every"])
+        }
     kind = next((name for name in _KINDS if changes.get(name) is not None), None)
     given: dict[str, Any] = {"handler": "", **changes}
     paths = []

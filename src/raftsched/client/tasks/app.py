@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
 from raftsched.client.tasks.connection import Connection
+from raftsched.client.tasks.named_schedules import OutgoingSchedule, asubmit_many, submit_many
 from raftsched.client.tasks.schedules import Registrar
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
@@ -150,6 +151,24 @@ class TaskApp(Origin):
     ) -> list[Sent[R]]:
         """The awaitable form of `send_many`, for any event loop."""
         return await asend_calls(self, calls, request_id, sender)
+
+    def schedule_many(
+        self, changes: Iterable[OutgoingSchedule], *, request_id: str | None = None, sender: Sender | None = None
+    ) -> None:
+        """Makes many changes of named schedules, in order and in batches, such as for an import.
+
+            app.schedule_many(remind.recurring(row.name, cron=row.cron).prepare(row.id) for row in rows)
+
+        It also takes the results of `prepare_unschedule` and its like. It reads `changes` batch by batch, so an error
+        leaves earlier changes in place. Its `field` has the position in `changes`. Saving is safe to repeat.
+        """
+        submit_many(self, changes, request_id, sender)
+
+    async def aschedule_many(
+        self, changes: Iterable[OutgoingSchedule], *, request_id: str | None = None, sender: Sender | None = None
+    ) -> None:
+        """The awaitable form of `schedule_many`, for any event loop."""
+        await asubmit_many(self, changes, request_id, sender)
 
     def register_schedules(self) -> list[Ensured]:
         """Creates, updates and removes recurring jobs to match the tasks' schedules.

@@ -12,12 +12,12 @@ from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.tasks.cancels import OutgoingCancel, deliver_deferred
-from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.tasks.named_schedules import ScheduleBatch
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.client.transport import request_ids
 
-Deliverable = Outgoing | OutgoingSignal | OutgoingCancel | OutgoingSchedule
+Deliverable = Outgoing | OutgoingSignal | OutgoingCancel | ScheduleBatch
 
 
 def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, RaftschedError]]:

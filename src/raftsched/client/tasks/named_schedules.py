@@ -1,179 +1,226 @@
-"""A task's named schedules, such as one for each user, and their changes as values that can wait for a commit.
-
-Each change is one Apply request. Every named schedule is the only resource of an application of its own, so a prune
-removes exactly that schedule. Unlike a cancel, a prune is accepted during a run, and lets the run finish. Workers never
-touch these jobs, because they manage only the applications whose names begin with "tasks".
-"""
+"""The changes of a task's named schedules, such as one for each user, as values that can wait for a commit."""
 
 import asyncio
-import contextlib
-from collections.abc import Mapping
-from functools import partial
-from typing import Any, Generic, ParamSpec, Protocol, runtime_checkable
+import contextvars
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime, timedelta
+from typing import Protocol, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import CannotCallHere, DeadlineExceeded, InvalidField
+from raftsched.client.calls.schedule_changes import change_schedules
+from raftsched.client.errors import CannotCallHere, InvalidField, RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
-from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, checked_request_id, require
-from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.names import with_task_name
+from raftsched.client.messages.batches import BATCH_BYTES
+from raftsched.client.messages.fields import EPOCH, checked_request_id, optional_time
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
-from raftsched.client.transport import blocking
-from raftsched.client.transport.lazy import LoopLocal
-from raftsched.client.transport.slots import Slots
+from raftsched.client.transport import stand_in
 from raftsched.client.types.values import JobSpec
-from raftsched.common.schedule_owners import application_of
-from raftsched.v1 import apply_pb2
+from raftsched.v1 import job_pb2
 
-P = ParamSpec("P")
-
-# Unlike sends, changes share no call, and a node plans them almost one by one. With the concurrency of sends, they
-# would time out in its queue. So the others wait here, before their timeouts begin, and without a send's slot.
-# The limit applies to each event loop, and to all threads and greenlets together.
-CHANGES_AT_ONCE = 16
-_loop_slots = LoopLocal(lambda: asyncio.Semaphore(CHANGES_AT_ONCE))
-_thread_slots = Slots(CHANGES_AT_ONCE)
-# A thread waits at most this long for its slot. An outage ends the wait much sooner, through the circuit breaker.
-_SLOT_WAIT_S = 30.0
+_BATCH_CHANGES = 5_000
+# `aschedule_many` lets other tasks run after this many changes.
+_YIELD_EVERY = 100
 
 
-def job_name_of(task: str, name: str) -> str:
-    """Returns the name of a schedule's job. No task's name contains "@", so two tasks never share a job."""
-    require(name, str, "name")
-    if not (name and name.isprintable()):
-        raise InvalidField("must be one or more printable characters", field="name")
-    return f"{task}@{name}"
+class OutgoingSchedule:
+    """One change of a named schedule that has been prepared, but not sent. Only a save has a `spec`."""
 
-
-class NamedSchedule(Generic[P]):
-    """The name and timing of one of a task's schedules, as returned by `Task.recurring`."""
+    __slots__ = ("change", "origin", "request_id", "sender", "spec")
 
     def __init__(
         self,
         origin: Origin,
-        body: Body,
-        job_name: str,
-        settings: Mapping[str, Any],
+        change: job_pb2.ScheduleChange,
+        spec: JobSpec | None,
         request_id: str | None,
         sender: Sender | None,
     ) -> None:
-        # The name with which `Client.get`, `Client.pause` and the command line find the schedule's job.
-        self.job_name = job_name
-        self._origin = origin
-        self._body = body
-        self._settings = settings
-        self._request_id = request_id
-        self._sender = sender
+        self.origin = origin
+        self.change = change
+        self.spec = spec
+        # What `Task.using` has given.
+        self.request_id, self.sender = request_id, sender
 
-    def __repr__(self) -> str:
-        return f"<NamedSchedule {self.job_name}>"
+    @property
+    def job_name(self) -> str:
+        """The name of the schedule's job, or the prefix of such names."""
+        return f"{self.change.handler}@{self.change.name}"
 
-    def schedule(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Creates the schedule, or updates it to these arguments, this timing and the task's current settings.
+    @property
+    def next_run_time(self) -> datetime | None:
+        """The first run that a save's timing has, or None if it has none or pauses. Raises InvalidField.
 
-        A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
-        arguments, and a paused schedule stays paused. Arguments, errors and the timeout are those of `Task.send`.
-        Many concurrent calls take turns before their timeouts begin; a thread waits up to 30 s for its turn.
-
-        A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change or the limit is
-        raised or removed. A relative `start` or `end` counts from the first call that gave that value, so renew a
-        schedule with an absolute `end`.
-
-        With `using(request_id=...)`, the repeat of a call that has changed the schedule does not undo later calls. A
-        call that changes nothing is remembered only if it goes through an outbox.
-
-        In Django, the change waits for the commit or goes through the outbox, like a send. An application's own Sender
-        cannot carry it, so that raises CannotCallHere.
+        It makes no call, so it knows neither calendars nor the stored schedule, with its pause, runs and phase.
         """
-        self.prepare(*args, **kwargs).submit(self._sender)
+        # Most processes never check a timing themselves.
+        from raftsched.inputs.timing import first_run_ms
+        from raftsched.model import errors as node_errors
 
-    async def aschedule(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """The awaitable form of `schedule`, for any event loop."""
-        await self.prepare(*args, **kwargs).asubmit(self._sender)
+        if self.spec is None:
+            return None
+        now_ms = stand_in.current.now_ms() if stand_in.current else time.time_ns() // 1_000_000
+        try:
+            first_ms = first_run_ms(self.change.save, now_ms)
+        except node_errors.InvalidField as error:
+            field = error.field.removeprefix("cron.").removeprefix("interval.")
+            raise InvalidField(error.message, field="cron" if field == "expression" else field) from None
+        has_none = first_ms is None or first_ms < now_ms or self.change.paused
+        return None if has_none else EPOCH + timedelta(milliseconds=first_ms or 0)
 
-    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "OutgoingSchedule":
-        """Checks and encodes a call of `schedule` for SQLAlchemy's `Outbox.add`. Raises InvalidField."""
-        handler, payload = self._body.name, self._body.codec.encode_arguments(args, kwargs)
-        spec = JobSpec(handler, name=self.job_name, payload=payload, content_type="application/json", **self._settings)
-        return OutgoingSchedule(
-            self._origin, handler, self.job_name, self._origin._with_time_zone(spec), self._request_id
-        )
+    def submit(self) -> job_pb2.ScheduleResult | None:
+        """Makes the change and returns its result, or defers it and returns None."""
+        results = ScheduleBatch(self.origin, [self], self.request_id).submit(self.sender)
+        return results[0] if results else None
+
+    async def asubmit(self) -> job_pb2.ScheduleResult | None:
+        results = await ScheduleBatch(self.origin, [self], self.request_id).asubmit(self.sender)
+        return results[0] if results else None
+
+    def next_run_of(self, result: job_pb2.ScheduleResult | None) -> datetime | None:
+        """Returns the next run after a save. A cluster below level 7 reports none, and no job."""
+        return optional_time(result, "next_run_time") if result and result.job_id else self.next_run_time
 
 
-class OutgoingSchedule:
-    """The change of a named schedule, as passed to a sender or an outbox. Without a `spec`, it removes the schedule."""
+class ScheduleBatch:
+    """Changes that take effect in order, as passed to a sender. `first` is the position of the first in its call."""
 
     def __init__(
-        self, origin: Origin, handler: str, job_name: str, spec: JobSpec | None, request_id: str | None
+        self, origin: Origin, changes: Sequence[OutgoingSchedule], request_id: str | None, first: int | None = None
     ) -> None:
         self.origin = origin
-        self.handler = handler
-        self.job_name = job_name
-        self.spec = spec
-        # Identifies the change while it waits for a commit. The cluster gets the id in `request`.
-        self.request_id = checked_request_id(None)
-        self.request = build(
-            apply_pb2.ApplyRequest,
-            namespace=origin.namespace,
-            application=application_of(job_name),
-            prune=spec is None,
-            request_id=request_id,
-        )
-        if spec is not None:
-            self.request.jobs.append(convert.job_message(spec, origin.namespace))
+        self.changes = changes
+        self.given_id = request_id
+        self.first = first
+        # Identifies the batch while it waits for a commit. The cluster never gets it.
+        self.request_id = f"schedules/{id(self)}"
 
-    def submit(self, sender: Sender | None) -> None:
-        """Defers or delivers the change. None stands for the application's sender."""
-        if not ((deferring := self._deferring(sender)) and deferring.defer_schedule(self)):
-            self.deliver()
+    def submit(self, sender: Sender | None) -> Sequence[job_pb2.ScheduleResult]:
+        """Delivers the changes, or defers them and returns no results. None stands for the application's sender."""
+        return () if self.defer(sender) else self.deliver()
 
-    async def asubmit(self, sender: Sender | None) -> None:
-        if not ((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self)):
-            async with _loop_slots.get():
-                await AppRpc(self.origin).asend(partial(deliver_change, self.request), part=ClientPart)
+    async def asubmit(self, sender: Sender | None) -> Sequence[job_pb2.ScheduleResult]:
+        return () if await self.adefer(sender) else await self.adeliver()
 
-    def deliver(self) -> None:
-        with contextlib.ExitStack() as held:
-            blocking.run(_take_thread_slot(held))
-            AppRpc(self.origin).send(partial(deliver_change, self.request), part=ClientPart)
+    def defer(self, sender: Sender | None) -> bool:
+        return bool((deferring := self._deferring(sender)) and deferring.defer_schedule(self))
+
+    async def adefer(self, sender: Sender | None) -> bool:
+        return bool((deferring := self._deferring(sender)) and await deferring.adefer_schedule(self))
+
+    def deliver(self) -> Sequence[job_pb2.ScheduleResult]:
+        return AppRpc(self.origin).send(self._change, part=ClientPart)
+
+    async def adeliver(self) -> Sequence[job_pb2.ScheduleResult]:
+        return await AppRpc(self.origin).asend(self._change, part=ClientPart)
+
+    async def _change(self, client: ClientPart) -> Sequence[job_pb2.ScheduleResult]:
+        # The same id serves every attempt, including one that is repeated because the event loop was blocked.
+        self.given_id = self.given_id or ClientRpc(client).request_id(None)
+        request = job_pb2.ChangeSchedulesRequest(namespace=self.origin.namespace, request_id=self.given_id)
+        request.changes.extend([one.change for one in self.changes])
+        try:
+            return await change_schedules(client, request)
+        except RaftschedError as error:
+            position, is_change, rest = error.field.removeprefix("changes[").partition("]")
+            if is_change and position.isdecimal():
+                place = "job" if self.first is None else f"changes[{self.first + int(position)}]"
+                field = place + rest.removeprefix(".save")
+                error.field, error.message = field, error.message.replace(error.field, field)
+                error.add_note(f"The change of the schedule {self.changes[int(position)].job_name} was refused.")
+            raise
 
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
-        """Returns the sender if it can defer the change. Refuses one that would hold back sends, but not schedules."""
+        """Returns the sender if it can defer changes. Refuses one that would hold back sends, but not schedules."""
         sender = self.origin.sender if sender is None else sender
-        if isinstance(sender, ScheduleSender):
+        if type(sender) is not DirectSender and isinstance(sender, ScheduleSender):
             return sender
         if isinstance(sender, DirectSender):
             return None
         raise CannotCallHere(
-            f"the sender {type(sender).__name__} cannot carry a change of the schedule {self.job_name}: make the change"
-            " after your commit, with task.using(sender=DirectSender())."
+            f"the sender {type(sender).__name__} cannot carry a change of the schedule {self.changes[0].job_name}: make"
+            " the change after your commit, with task.using(sender=DirectSender())."
         )
-
-
-async def _take_thread_slot(held: contextlib.ExitStack) -> None:
-    """Waits for a slot, which `held` releases. It is a coroutine because Slots can wait only inside `blocking.run`."""
-    if not held.enter_context(_thread_slots.slot(_SLOT_WAIT_S, 2 * _SLOT_WAIT_S)):
-        raise DeadlineExceeded("nothing was sent, because earlier changes of schedules still wait for the cluster")
-
-
-async def deliver_change(request: apply_pb2.ApplyRequest, client: ClientPart) -> None:
-    """Makes the change. A request without an id gets one, which a retry then reuses."""
-    if not request.request_id:
-        request.request_id = ClientRpc(client).request_id(None, may_write_nothing=True)
-    try:
-        await ClientRpc(client).mutate(lambda stubs: stubs.apply.Apply, request)
-    except InvalidField as error:
-        with_task_name(error, ["job"])
-        raise
 
 
 @runtime_checkable
 class ScheduleSender(Protocol):
     """A Sender that can defer changes of named schedules too."""
 
-    def defer_schedule(self, change: OutgoingSchedule) -> bool:
-        """Returns False if the caller must deliver the change now. Raises CannotCallHere like a send."""
+    def defer_schedule(self, change: ScheduleBatch) -> bool:
+        """Returns False if the caller must deliver the changes now. Raises CannotCallHere like a send."""
 
-    async def adefer_schedule(self, change: OutgoingSchedule) -> bool: ...
+    async def adefer_schedule(self, change: ScheduleBatch) -> bool: ...
+
+
+def submit_many(
+    origin: Origin, changes: Iterable[OutgoingSchedule], request_id: str | None, sender: Sender | None
+) -> None:
+    """Implements `schedule_many`. The caller's thread prepares the next batch while another delivers the last."""
+    from concurrent.futures import Future, ThreadPoolExecutor
+
+    in_flight: Future[object] | None = None
+    with ThreadPoolExecutor(1, "raftsched-schedules") as thread:
+        try:
+            for batch in filter(None, _batches(origin, changes, request_id, sender)):
+                before, in_flight = in_flight, None
+                if before is not None:
+                    before.result()
+                if len(batch.changes) < _YIELD_EVERY:
+                    batch.submit(sender)
+                elif not batch.defer(sender):
+                    in_flight = thread.submit(contextvars.copy_context().run, batch.deliver)
+        finally:
+            if in_flight is not None:
+                in_flight.result()
+
+
+async def asubmit_many(
+    origin: Origin, changes: Iterable[OutgoingSchedule], request_id: str | None, sender: Sender | None
+) -> None:
+    in_flight: asyncio.Task[object] | None = None
+    try:
+        for batch in _batches(origin, changes, request_id, sender):
+            if batch is None:
+                await asyncio.sleep(0)
+                continue
+            before, in_flight = in_flight, None
+            if before is not None:
+                await before
+            if not await batch.adefer(sender):
+                in_flight = asyncio.create_task(batch.adeliver())
+    finally:
+        if in_flight is not None:
+            await in_flight
+
+
+def _batches(
+    origin: Origin, changes: Iterable[OutgoingSchedule], request_id: str | None, sender: Sender | None
+) -> Iterator[ScheduleBatch | None]:
+    """Splits the changes into batches. It yields None now and then, so that an event loop can run other tasks."""
+    batch: list[OutgoingSchedule] = []
+    size_bytes = position = 0
+
+    def finished() -> ScheduleBatch:
+        first = position - len(batch)
+        return ScheduleBatch(origin, batch, request_id and checked_request_id(f"{request_id}/{first}"), first)
+
+    for one in changes:
+        if not isinstance(one, OutgoingSchedule):
+            wanted = "task.recurring(...).prepare(...), or task.prepare_unschedule(...)"
+            raise InvalidField(f"is a {type(one).__name__}; give {wanted}", field=f"changes[{position}]")
+        if one.origin is not origin or one.request_id not in (None, request_id) or one.sender not in (None, sender):
+            advice = "give request_id and sender to schedule_many of the task's own application, for all changes"
+            raise InvalidField(advice, field=f"changes[{position}]")
+        # A removal by prefix needs a request of its own.
+        own_bytes = BATCH_BYTES if one.spec is None and one.change.remove_all else one.change.ByteSize()
+        if batch and (len(batch) == _BATCH_CHANGES or size_bytes + own_bytes > BATCH_BYTES):
+            yield finished()
+            batch, size_bytes = [], 0
+        batch.append(one)
+        size_bytes, position = size_bytes + own_bytes, position + 1
+        if not position % _YIELD_EVERY:
+            yield None
+    if batch:
+        yield finished()

@@ -48,7 +48,7 @@ class KeySettings(TypedDict, total=False):
 
 
 class ScheduleSettings(TypedDict, total=False):
-    """The keyword arguments of `Task.recurring`: a schedule's timing and policies."""
+    """A schedule's timing and policies."""
 
     cron: str | None
     every: timedelta | float | None
@@ -70,6 +70,12 @@ class ScheduleSettings(TypedDict, total=False):
     catch_up_limit: int
     catch_up_interval: timedelta | float | None
     pause_after_failures: int
+
+
+class NamedScheduleSettings(ScheduleSettings, total=False):
+    """The keyword arguments of `Task.recurring`, whose schedule may also be a single date."""
+
+    run_at: datetime | None
 
 
 class TaskSettings(SharedSettings, KeySettings, ScheduleSettings, total=False):

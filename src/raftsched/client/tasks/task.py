@@ -18,18 +18,16 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
-from raftsched.client.tasks.named_schedules import NamedSchedule, OutgoingSchedule, job_name_of
 from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import (
     KeySettings,
-    ScheduleSettings,
     SendSettings,
-    SharedSettings,
     TaskSettings,
     require_known,
 )
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
+from raftsched.client.tasks.task_schedules import Defaults, TaskSchedules
 from raftsched.client.types.progress import Progress
 from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import job_pb2
@@ -44,7 +42,7 @@ _JSON = "application/json"
 _defined: "weakref.WeakValueDictionary[str, Task[..., Any]]" = weakref.WeakValueDictionary()
 
 
-class Task(Generic[P, R_co]):
+class Task(TaskSchedules[P], Generic[P, R_co]):
     """A function that runs as a job, created by `Worker.task`. Calling it directly runs the function in the caller."""
 
     def __init__(self, origin: Origin, body: Body, settings: Mapping[str, Any]) -> None:
@@ -60,6 +58,7 @@ class Task(Generic[P, R_co]):
         self._sender: Sender | None = None
         # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
+        self._defaults = Defaults(self.name, settings)
         known_tasks[self.name] = body
         _defined[self.name] = self
 
@@ -166,43 +165,6 @@ class Task(Generic[P, R_co]):
     def _cancel(self, key: str) -> OutgoingCancel:
         fields = {"namespace": self._origin.namespace, "handler": self.name, "request_id": self._request_id}
         return OutgoingCancel(self._origin, CancelByKey(build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)))
-
-    def recurring(self, name: str, **timing: Unpack[ScheduleSettings]) -> NamedSchedule[P]:
-        """Describes a named schedule of this task: `digest.recurring("ada", cron="0 8 * * *").schedule(user_id)`.
-
-        It makes no call. The schedule's job is named "TASK@NAME", and has the task's settings, but neither its job key
-        nor any part of the schedule in `Worker.task`. Raises InvalidField.
-
-        Args:
-            name: Identifies the schedule among those of this task.
-            timing: See JobSpec. It needs `cron` or `every`.
-        """
-        require_known(timing, ScheduleSettings.__optional_keys__)
-        if timing.get("cron") is None and timing.get("every") is None:
-            raise InvalidField("give cron or every; for a single run, use `send`", field="cron")
-        shared = {key: value for key, value in self._settings.items() if key in SharedSettings.__optional_keys__}
-        for key in self._own_settings:
-            if key not in shared and self._settings.get(key) is not None:
-                field = "job_name" if key == "name" else key
-                raise InvalidField("applies to a send, and not to a schedule", field=field)
-        job_name = job_name_of(self.name, name)
-        return NamedSchedule(self._origin, self._body, job_name, {**shared, **timing}, self._request_id, self._sender)
-
-    def unschedule(self, name: str) -> None:
-        """Removes the named schedule, if it exists. A run that has begun finishes, and a waiting one is cancelled.
-
-        Request ids and transactions work as in `NamedSchedule.schedule`. Scheduling the name again creates a new job,
-        whose overlap policy counts a run of the old one.
-        """
-        self.prepare_unschedule(name).submit(self._sender)
-
-    async def aunschedule(self, name: str) -> None:
-        """The awaitable form of `unschedule`."""
-        await self.prepare_unschedule(name).asubmit(self._sender)
-
-    def prepare_unschedule(self, name: str) -> OutgoingSchedule:
-        """Returns a call of `unschedule` for SQLAlchemy's `Outbox.add`, and sends nothing."""
-        return OutgoingSchedule(self._origin, self.name, job_name_of(self.name, name), None, self._request_id)
 
     def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to this task's job with that id or name; see `Client.signal`.

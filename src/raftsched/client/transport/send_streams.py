@@ -116,9 +116,13 @@ async def _send_unary(
     stubs: Stubs, sends: Sequence[job_pb2.Send], timeout_s: float, metadata: Metadata
 ) -> Sequence[job_pb2.CreateOutcome]:
     trace, *others = {(send.traceparent, send.tracestate) for send in sends}
-    if others:
+    has_changes = any(send.HasField("change_schedules") for send in sends)
+    if others or (has_changes and len(sends) > 1):
         # As after any refusal of a whole message, each request is then sent by itself.
-        raise RaftschedError("a unary call carries only one trace context")
+        raise RaftschedError("no unary call can carry these sends together")
+    if has_changes:
+        changed = await stubs.jobs.ChangeSchedules(sends[0].change_schedules, timeout=timeout_s, metadata=metadata)
+        return [job_pb2.CreateOutcome(changed_schedules=changed)]
     metadata += tuple(header for header in zip(_TRACE_HEADERS, trace, strict=True) if header[1])
     if len(sends) == 1:
         created = await stubs.jobs.CreateJob(sends[0].request, timeout=timeout_s, metadata=metadata)

@@ -23,6 +23,7 @@ from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import Registrar, keep_trying
+from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.types.ensured import Ensured
@@ -536,10 +537,16 @@ class Worker(TaskApp):
         if self._tasks or self._has_schedules:
             try:
                 registrar = self._registrar()
-                await keep_trying(registrar, partial(self._run_schedule_round, registrar, link))
+                rounds = keep_trying(registrar, partial(self._run_schedule_round, registrar, link))
+                await asyncio.gather(rounds, self._check_named_schedules(link))
             except InvalidField as error:
                 if not link.failed.done():
                     link.failed.set_result(error)
+
+    async def _check_named_schedules(self, link: "Link") -> None:
+        if tasks := [*self._tasks.values()]:
+            await link.wait_for_session()
+            await self._acall(partial(warn_of_stale_schedules, tasks, self.namespace, self.queues))
 
     async def _run_schedule_round(self, registrar: Registrar, link: "Link") -> list[Ensured]:
         run_round = partial(registrar.run_round, session=await link.wait_for_session())

@@ -69,7 +69,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "claim_starts", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "close_circuits", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "set_slots", "claim_starts", "set_session_queues", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "change_schedules", "reclaim", "evict", "claim_key", "complete_key", "sweep", "change_keys", "write_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "report_schedules", "put_limit", "delete_limit", "close_circuits", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +122,7 @@ class Command(_message.Message):
     CANCEL_BACKFILL_FIELD_NUMBER: _ClassVar[int]
     RETRY_NOW_FIELD_NUMBER: _ClassVar[int]
     CANCEL_JOBS_BY_KEY_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     RECLAIM_FIELD_NUMBER: _ClassVar[int]
     EVICT_FIELD_NUMBER: _ClassVar[int]
     CLAIM_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -213,6 +214,7 @@ class Command(_message.Message):
     cancel_backfill: CancelBackfill
     retry_now: RetryNow
     cancel_jobs_by_key: CancelJobsByKey
+    change_schedules: ChangeSchedules
     reclaim: Reclaim
     evict: Evict
     claim_key: ClaimKey
@@ -252,7 +254,7 @@ class Command(_message.Message):
     check_wait: CheckWait
     cancel_children: CancelChildren
     signal_job: SignalJob
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., close_circuits: _Optional[_Union[CloseCircuits, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., set_slots: _Optional[_Union[SetSlots, _Mapping]] = ..., claim_starts: _Optional[_Union[ClaimStarts, _Mapping]] = ..., set_session_queues: _Optional[_Union[SetSessionQueues, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., change_schedules: _Optional[_Union[ChangeSchedules, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., evict: _Optional[_Union[Evict, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., write_keys: _Optional[_Union[WriteKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., report_schedules: _Optional[_Union[_task_versions_pb2.ReportSchedules, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., close_circuits: _Optional[_Union[CloseCircuits, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("phase", "session", "execution", "token")
@@ -547,6 +549,80 @@ class CreateRequest(_message.Message):
     audit: bytes
     id_tags: bytes
     def __init__(self, job: _Optional[_Union[NewJob, _Mapping]] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., profile: _Optional[bytes] = ..., schedule: _Optional[bytes] = ..., is_delayed: bool = ..., job_key: _Optional[str] = ..., key_policy: _Optional[bytes] = ..., trace: _Optional[str] = ..., audit: _Optional[bytes] = ..., id_tags: _Optional[bytes] = ...) -> None: ...
+
+class ChangeSchedules(_message.Message):
+    __slots__ = ("requests", "edits", "jobs", "refuses_new")
+    REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    REFUSES_NEW_FIELD_NUMBER: _ClassVar[int]
+    requests: _containers.RepeatedCompositeFieldContainer[ScheduleRequest]
+    edits: _containers.RepeatedCompositeFieldContainer[ScheduleEdit]
+    jobs: CreateJobs
+    refuses_new: bool
+    def __init__(self, requests: _Optional[_Iterable[_Union[ScheduleRequest, _Mapping]]] = ..., edits: _Optional[_Iterable[_Union[ScheduleEdit, _Mapping]]] = ..., jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., refuses_new: bool = ...) -> None: ...
+
+class ScheduleRequest(_message.Message):
+    __slots__ = ("namespace", "count", "key", "fingerprint", "id_tags", "caller", "queues")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    ID_TAGS_FIELD_NUMBER: _ClassVar[int]
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    count: int
+    key: bytes
+    fingerprint: bytes
+    id_tags: bytes
+    caller: bytes
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, namespace: _Optional[str] = ..., count: _Optional[int] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., id_tags: _Optional[bytes] = ..., caller: _Optional[bytes] = ..., queues: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ScheduleEdit(_message.Message):
+    __slots__ = ("action", "name", "paused", "record", "age_ms", "after", "expected")
+    class Action(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        ACTION_UNSPECIFIED: _ClassVar[ScheduleEdit.Action]
+        ACTION_SAVE: _ClassVar[ScheduleEdit.Action]
+        ACTION_REMOVE: _ClassVar[ScheduleEdit.Action]
+        ACTION_REMOVE_ALL: _ClassVar[ScheduleEdit.Action]
+        ACTION_REFRESH: _ClassVar[ScheduleEdit.Action]
+    ACTION_UNSPECIFIED: ScheduleEdit.Action
+    ACTION_SAVE: ScheduleEdit.Action
+    ACTION_REMOVE: ScheduleEdit.Action
+    ACTION_REMOVE_ALL: ScheduleEdit.Action
+    ACTION_REFRESH: ScheduleEdit.Action
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
+    action: ScheduleEdit.Action
+    name: str
+    paused: bool
+    record: bytes
+    age_ms: int
+    after: bytes
+    expected: bytes
+    def __init__(self, action: _Optional[_Union[ScheduleEdit.Action, str]] = ..., name: _Optional[str] = ..., paused: bool = ..., record: _Optional[bytes] = ..., age_ms: _Optional[int] = ..., after: _Optional[bytes] = ..., expected: _Optional[bytes] = ...) -> None: ...
+
+class ScheduleRecord(_message.Message):
+    __slots__ = ("group", "times", "catches_up", "knows_own_settings", "own_settings")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    TIMES_FIELD_NUMBER: _ClassVar[int]
+    CATCHES_UP_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    group: bytes
+    times: AskedTimes
+    catches_up: bool
+    knows_own_settings: bool
+    own_settings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, group: _Optional[bytes] = ..., times: _Optional[_Union[AskedTimes, _Mapping]] = ..., catches_up: bool = ..., knows_own_settings: bool = ..., own_settings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateEach(_message.Message):
     __slots__ = ("create", "keys", "fingerprints")

@@ -6,22 +6,32 @@ From level 4 on, such a job has a CANCELLATION timer, which holds a position in 
 the newest execution to the oldest, and cancels those that wait. A leased execution may finish, but may also fail and
 wait again. A second pass therefore starts at the newest leased execution, and waits at each until its lease ends.
 
+The removal of a named schedule makes the same passes. They then spare the flows that have begun, and also discard the
+job's dead letters, which nobody could replay.
+
 Invariant: the job stays in `context.cancelling` until the last pass ends, so no execution gets a new lease.
 """
 
 from itertools import islice
 
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.dead_letters import apply_discard_dead_letters
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import cancellation
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store.executions.replays import is_finished
+from raftsched.store.executions.table import beyond_gap
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.meta import meta_keys
 
 # The most executions that one slice reads.
 SLICE_ROWS = 500
+# The same for the slice within the removal of a schedule. It is small because one entry may remove hundreds.
+_FIRST_SLICE_ROWS = 30
 # How often the second pass checks a leased execution.
 RECHECK_MS = 5_000
 # The placeholder job id of one special timer, which scans `meta` for the jobs that were cancelled before level 4. That
@@ -35,6 +45,23 @@ def begin_level(context: ApplyContext) -> None:
         cancellation.set_timer(context, _EARLIER_JOBS, meta_keys.META_CANCELLING)
 
 
+def stop_removed_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    """Begins the passes if the job is a removed schedule, and does nothing for any other."""
+    if job_row[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION and _is_removed_schedule(context, packed_job, job_row):
+        position = job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
+        if _cancel_some(context, packed_job, position, _FIRST_SLICE_ROWS, discards=True):
+            cancellation.cancel_when_leased(context, packed_job)
+
+
+def _is_removed_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.handler
+    return (
+        context.level >= levels.NAMED_SCHEDULES
+        and rows.job_name(job_row).startswith(f"{handler}@")
+        and retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
+    )
+
+
 def advance(context: ApplyContext, timer_key: bytes) -> None:
     """Continues the work of a CANCELLATION timer."""
     job = keys.unpack_deadline(timer_key)[2]
@@ -43,35 +70,50 @@ def advance(context: ApplyContext, timer_key: bytes) -> None:
     if job == _EARLIER_JOBS:
         _find_earlier_jobs(context, position)
     # If the job has been deleted, the removal of its history cancels the rest.
-    elif (job_row := job_table.get(context.writer, keys.pack_id(job))) is not None:
+    elif (job_row := job_table.get(context.writer, packed_job := keys.pack_id(job))) is not None:
         position = position or job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
-        _cancel_some(context, job, position[: keys.ID_BYTES], position[keys.ID_BYTES :])
+        discards = _is_removed_schedule(context, packed_job, job_row)
+        if not _cancel_some(context, packed_job, position, SLICE_ROWS, discards=discards):
+            removal.forget_cancelling(context, packed_job)
 
 
-def _cancel_some(context: ApplyContext, job: int, execution_key: bytes, newest_leased: bytes) -> None:
-    """Continues a pass at `execution_key`. `newest_leased` is where the second pass will start; empty in that pass."""
-    waiting, delay_ms = [], 0
-    for _ in range(SLICE_ROWS):
-        # Retention removes an execution only if all older ones have finished, so a missing one ends the pass.
-        if execution_key == keys.NO_EXECUTION or (execution_row := context.executions.get(execution_key)) is None:
+def _cancel_some(context: ApplyContext, packed_job: bytes, position: bytes, limit: int, *, discards: bool) -> bool:
+    """Continues a pass for `limit` executions. Sets the timer and returns True unless the last pass has ended.
+
+    `position` is the next execution to read, followed in the first pass by the one at which the second will start.
+    """
+    execution_key, newest_leased = position[: keys.ID_BYTES], position[keys.ID_BYTES :]
+    waiting, dead, delay_ms = [], b"", 0
+    for _ in range(limit):
+        execution_row = context.executions.get(execution_key) if execution_key != keys.NO_EXECUTION else None
+        if execution_row is None:
+            # Retention removes an execution only if all older ones have finished, so only dead letters lie beyond it.
+            execution_key = beyond_gap(context.writer, packed_job, execution_key) if discards else keys.NO_EXECUTION
+            if execution_key != keys.NO_EXECUTION:
+                continue
             execution_key, newest_leased = newest_leased or keys.NO_EXECUTION, b""
             break
         context.writer.written_rows += 1
         status = execution_row[rows.EXECUTION_STATUS]
-        if status in (ExecutionState.LEASED, ExecutionState.RUNNING):
-            if not newest_leased:
-                delay_ms = RECHECK_MS
-                break
-            newest_leased = max(newest_leased, execution_key)
-        elif status not in IS_TERMINAL:
+        if status in IS_TERMINAL or cancellation.may_continue(context, execution_key, execution_row):
+            if discards and not is_finished(execution_row) and status == ExecutionState.DEAD_LETTER:
+                dead += execution_key
+        elif status not in (ExecutionState.LEASED, ExecutionState.RUNNING):
             waiting.append((execution_key, execution_row))
+        elif newest_leased:
+            newest_leased = max(newest_leased, execution_key)
+        else:
+            delay_ms = RECHECK_MS
+            break
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     for execution in reversed(waiting):
         cancellation.cancel_execution(context, *execution)
-    if execution_key != keys.NO_EXECUTION or newest_leased:
-        cancellation.set_timer(context, job, execution_key + newest_leased, delay_ms)
-    else:
-        removal.forget_cancelling(context, keys.pack_id(job))
+    if dead:
+        apply_discard_dead_letters(context, command_pb2.DiscardDeadLetters(executions=dead))
+    if execution_key == keys.NO_EXECUTION and not newest_leased:
+        return False
+    cancellation.set_timer(context, keys.unpack_id(packed_job), execution_key + newest_leased, delay_ms)
+    return True
 
 
 def _find_earlier_jobs(context: ApplyContext, first: bytes) -> None:

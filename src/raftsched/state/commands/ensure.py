@@ -154,7 +154,10 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 
     Each tick of a recurring schedule is run or skipped either by a predecessor or by a new job, never by both.
     """
-    early_ms = _early_tick_of_pruned(context, change.declaration)
+    declared = change.declaration
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    packed_job = current_job(context.writer, declared.namespace, declared.name) if is_single else None
+    early_ms = early_tick_of_pruned(context, packed_job) if packed_job else 0
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
     pause_new(context, change, created)
@@ -165,12 +168,10 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     return created
 
 
-def _early_tick_of_pruned(context: ApplyContext, declared: command_pb2.Declaration) -> int:
-    """Returns the future tick that a pruned job with this name has processed early because of its jitter, or 0."""
-    if context.level < levels.TICKS_OUTLAST_PRUNES or declared.kind != apply_pb2.RESOURCE_KIND_JOB:
-        return 0
-    packed_job = current_job(context.writer, declared.namespace, declared.name)
-    if packed_job is None or retirement_flags.flag_of(context.writer, packed_job) != retirement_flags.PRUNED:
+def early_tick_of_pruned(context: ApplyContext, packed_job: bytes) -> int:
+    """Returns the future tick that the job has processed early because of its jitter, if it is pruned. Otherwise 0."""
+    is_pruned = retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
+    if context.level < levels.TICKS_OUTLAST_PRUNES or not is_pruned:
         return 0
     job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:

@@ -30,7 +30,7 @@ from raftsched.state.rules.executions import borrowing, failures, notes
 from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
-from raftsched.state.rules.stopping.cancellation import end_as_cancelled
+from raftsched.state.rules.stopping.cancellation import end_as_cancelled, may_be_flagged, may_continue
 from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.allocation import allocate
 from raftsched.state.scheduler.ready import ReadyQueue
@@ -362,7 +362,7 @@ def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     or `max_elapsed` (the limit on the total time of its attempts and retries).
     """
     found = context.catalog.columns(taken["profile"]).counts
-    checks: list[Check] = [_without_cancelled] if context.cancelling else []
+    checks: list[Check] = [_without_cancelled] if context.cancelling and may_be_flagged(context, taken) else []
     if family_walks.any_exists(context.writer):
         checks.append(cancelling.without_cancelled)
     if any(map(attrgetter("max_elapsed_ms"), found)):
@@ -406,7 +406,8 @@ def _without_cancelled(
     """Cancels the executions whose job was cancelled, and returns the keys and rows of the others."""
     kept: list[tuple[bytes, bytes]] = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        if execution_row[rows.EXECUTION_JOB] in context.cancelling:
+        is_flagged = execution_row[rows.EXECUTION_JOB] in context.cancelling
+        if is_flagged and not may_continue(context, execution_key, execution_row):
             end_as_cancelled(context, execution_key, execution_row)
         else:
             kept.append((execution_key, execution_row))

@@ -1,7 +1,8 @@
 """Applies PauseJob and ResumeJob, and pauses jobs automatically after repeated failures.
 
 A paused job fires nothing, and its overlap queue (occurrences that wait for the previous run to finish) starts nothing.
-After a resume, the job's catch-up policy decides which of the missed ticks run.
+After a resume, the job's catch-up policy decides which of the missed ticks run. A named schedule runs none of them,
+unless it has asked for that.
 
 A job's predecessors are the jobs that it replaced under the same name. They may still have runs left, so a pause
 extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing.py.
@@ -10,6 +11,7 @@ extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing
 from operator import attrgetter
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import schedules
@@ -23,11 +25,11 @@ from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, outages, overlap
 from raftsched.state.rules.replacement import retired
-from raftsched.state.rules.stopping import pausing
+from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, predecessors
+from raftsched.store.jobs import job_table, predecessors, schedule_records
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
-from raftsched.v1 import event_pb2
+from raftsched.v1 import event_pb2, job_pb2
 
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
@@ -82,6 +84,10 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         _resume_dependent(context, packed_job, job_row)
         return JobChanged(command.job)
+    if _skips_missed_ticks(context, packed_job, job_row):
+        job_row = schedule_end.pass_missed_ticks(context, packed_job, job_row)
+        if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+            return JobChanged(command.job)
     _record_resumption(context, packed_job, job_row)
     outages.pin_now(context, packed_job, job_row)
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
@@ -96,6 +102,16 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     # Occurrences in the overlap queue could not start during the pause, so the first may be able to start now.
     overlap.start_next_queued(context, packed_job)
     return JobChanged(command.job)
+
+
+def _skips_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    profile, name = context.catalog.profile(job_row[rows.JOB_PROFILE]).message, rows.job_name(job_row)
+    return (
+        context.level >= levels.NAMED_SCHEDULES
+        and profile.catch_up != job_pb2.CATCH_UP_POLICY_ALL
+        and schedule_records.is_saved_by_name(context.writer, packed_job, profile.namespace, name)
+        and not schedule_records.stored_or_implied(context.writer, packed_job, name, profile).catches_up
+    )
 
 
 def _resume_dependent(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:

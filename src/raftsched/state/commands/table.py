@@ -37,6 +37,7 @@ from raftsched.state.commands.job_keys import apply_cancel_jobs_by_key
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease, apply_lease_many
+from raftsched.state.commands.named_schedules.batch import apply_change_schedules
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, pause_on_failures
 from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
@@ -152,6 +153,7 @@ APPLY: dict[str, Apply] = {
     "set_session_queues": apply_set_session_queues,
     "lease_many": apply_lease_many,
     "create_many": apply_create_many,
+    "change_schedules": apply_change_schedules,
     "declare_tasks": apply_declare_tasks,
     "report_schedules": apply_report_schedules,
     "amend_journal": journal.apply_amend_journal,
@@ -176,6 +178,7 @@ TIMESTAMPED = frozenset(
         "create_jobs",
         "create_each",
         "create_many",
+        "change_schedules",
         "spawn_children",
         "update_job",
         "ensure",

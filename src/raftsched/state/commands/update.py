@@ -51,8 +51,11 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     return write_update(context, command)
 
 
-def write_update(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
-    """Applies an update that has passed `check_update`."""
+def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False) -> JobChanged:
+    """Applies an update that has passed `check_update`.
+
+    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`.
+    """
     settings = command.settings
     packed_job, job_row = job_lookup.find(context, command.job)
     if not command.HasField("settings"):
@@ -90,8 +93,8 @@ def write_update(context: ApplyContext, command: command_pb2.UpdateJob) -> JobCh
         since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
-        # The count of runs for `max_runs` restarts.
-        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS))
+        if not keeps_runs:
+            context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS))
         _take_name(context, packed_job, job_row, profile.message.namespace)
         if stays_paused:
             completed_pause.resume(context, packed_job)
@@ -132,8 +135,23 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
         return
     _check(context, command, packed_job, job_row)
     if command.changes_payload:
-        users = _executions_using_job_payload(context, packed_job, job_row)
-        check_payloads_kept(command.job, len(users), rows.number_at(job_row, rows.JOB_PAYLOAD_BYTES))
+        check_payload_change(context, packed_job, job_row)
+
+
+def check_payload_change(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    users = _executions_using_job_payload(context, packed_job, job_row)
+    check_payloads_kept(keys.unpack_id(packed_job), len(users), rows.number_at(job_row, rows.JOB_PAYLOAD_BYTES))
+
+
+def check_kind_kept(context: ApplyContext, packed_job: bytes, job_row: bytes, *, recurs: bool) -> None:
+    """Raises JobStateForbids if a job with downstream jobs would change between one-off and recurring."""
+    is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
+    if is_once == recurs and context.writer.get(context.tables.edges, keys.edges_of(packed_job)) is not None:
+        raise JobStateForbids(
+            f"the job has downstream jobs, so it must stay {'one-off' if is_once else 'recurring'}; delete them first,"
+            " or create another job",
+            job=str(keys.unpack_id(packed_job)),
+        )
 
 
 def check_payloads_kept(job: int, count: int, payload_bytes: int) -> None:
@@ -205,13 +223,8 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, packed_job: by
     gets_name = command.changes_name and settings.jobs[0].name
     if (recurs or gets_name) and families.range_of(context.writer, command.job):
         raise JobStateForbids("a child job runs once, and has no name", job=str(command.job))
-    is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
-    if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, packed_job):
-        raise JobStateForbids(
-            f"the job has downstream jobs, so it must stay {'one-off' if is_once else 'recurring'}; delete them first,"
-            " or create another job",
-            job=str(command.job),
-        )
+    if command.changes_schedule:
+        check_kind_kept(context, packed_job, job_row, recurs=bool(settings.schedules))
     before = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     if before.has_key and (recurs or gets_name or before.handler != message.handler):
         raise JobStateForbids("a job with a key runs once, has no name, and keeps its handler", job=str(command.job))
@@ -220,10 +233,6 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, packed_job: by
             raise InvalidField("cannot be changed", field=name)
     if command.changes_schedule and state == rows.JOB_COMPLETED and not command.changes_name:
         _check_name_is_free(context, job_row, before.namespace)
-
-
-def _has_downstreams(context: ApplyContext, packed_job: bytes) -> bool:
-    return context.writer.get(context.tables.edges, keys.edges_of(packed_job)) is not None
 
 
 def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:

@@ -12,7 +12,7 @@ are in rules/replacement/retirement.py.
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import delete, pause
+from raftsched.state.commands import cancelled_backlog, delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.executions import unfinished
@@ -85,6 +85,9 @@ def _apply_action(
         operation_queue.wake_retirement(context, packed_job)
     else:
         _cancel(context, packed_job, job_row)
+        if operation.declaration:
+            # The last run of a removed schedule may have left a dead letter.
+            cancelled_backlog.stop_removed_schedule(context, packed_job, job_row)
         if operation.action == command_pb2.WORKFLOW_ACTION_DELETE:
             delete.remove_job(context, packed_job, job_table.get_all(context.writer, [packed_job])[0])
 

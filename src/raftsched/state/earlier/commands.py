@@ -45,6 +45,7 @@ class Commands(NamedTuple):
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
     levels.LEVEL_6: {
         "close_circuits": None,
+        "change_schedules": None,
     },
     levels.LEVEL_5: {
         "set_slots": None,

@@ -5,7 +5,7 @@ successful command twice is harmless, because commands are idempotent. But a com
 because a name was taken or a calendar was missing, might succeed the second time.
 """
 
-from raftsched.state.results import CancelNeedsWorker, CreatedEach, Rejected, Result
+from raftsched.state.results import CancelNeedsWorker, CreatedEach, Rejected, Result, SchedulesChanged
 from raftsched.store import keys
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -60,4 +60,6 @@ def is_refusal(result: Result) -> bool:
     """Whether this result informs the caller that the command, or a part of it, was not carried out."""
     if isinstance(result, CreatedEach):
         return Rejected in map(type, result.results)
+    if isinstance(result, SchedulesChanged):
+        return any(one.error for one in result.outcomes)
     return isinstance(result, _REFUSALS)

@@ -1,8 +1,8 @@
 """Reads the audit trail, newest first: the records of who changed what through the API.
 
-Records are in two tables, in order of id: `audit_creates` for the creation of one-off jobs, and `audit` for all other
-changes. A row of the table `audit_links`, a *link*, indexes a record by job, by name or by namespace. A record's row
-begins with a fixed-size *head*, which has the time and the newest job id after the change.
+Records are in two tables, in order of id: `audit_creates` for new one-off jobs and for the changes of named schedules,
+and `audit` for all other changes. A row of the table `audit_links`, a *link*, indexes a record by job, by name or by
+namespace. A record's row begins with a fixed-size *head*, which has the time and the newest job id after the change.
 """
 
 import heapq
@@ -153,7 +153,8 @@ def _linked(view: View, subject: bytes, below: int) -> _Rows:
     """Yields the records with ids under `below` that are linked to a job or a name, newest first."""
     links = _backwards(view, view.tables.audit_links, subject + keys.pack_id(below))
     for link, _ in takewhile(lambda item: item[0].startswith(subject), links):
-        yield from view.get_many(view.tables.audit, [link.removeprefix(subject)])
+        for table in (view.tables.audit, view.tables.audit_creates):
+            yield from view.get_many(table, [link.removeprefix(subject)])
 
 
 def _creation(view: View, table: Table, job: int, below: int) -> _Rows:

@@ -270,6 +270,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
     shared_bytes = profile.ByteSize() + (schedule.ByteSize() if schedule is not None else 0)
     key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
     last_row = last_execution_row(view, job_row)
+    is_finished = row.state == rows.JOB_COMPLETED or (row.name and row.state == rows.JOB_FIRED)
     return make(
         job,
         row,
@@ -281,7 +282,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
         step=step_name(view, job) if workflow is not None else None,
-        completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
+        completed_paused_ms=_completed_paused_ms(view, job) if is_finished else 0,
         last_execution_row=last_row,
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         key=key.text,

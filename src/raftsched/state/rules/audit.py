@@ -105,6 +105,25 @@ def record_creates(
         _link(context, record_key, [audit_rows.name_subject(record.namespace, record.name)])
 
 
+def record_schedules(context: ApplyContext, caller: bytes, action: str, name: tuple[str, str], jobs: range) -> None:
+    """Records a change of one named schedule, or the creation of several, under a token of its own.
+
+    `name` is the namespace and the name of the first job.
+    """
+    record = audit_pb2.AuditRecord(action=action, namespace=name[0], job_id=jobs.start, job_count=len(jobs))
+    record.caller.MergeFromString(caller)
+    is_create = action == "job.create"
+    subjects = [] if is_create else [audit_rows.job_subject(jobs.start)]
+    if len(jobs) == 1:
+        record.name = name[1]
+        subjects += [audit_rows.name_subject(*name)] if action in _ACTIONS_INDEXED_BY_NAME else []
+    context.use_tokens(1)
+    newest_job, created = (jobs[-1], len(jobs)) if is_create else (context.state.jobs, 0)
+    row = audit_rows.pack(audit_rows.Head(context.rewind.epoch, context.now_ms, newest_job, created), record)
+    context.writer.put(context.tables.audit_creates, record_key := keys.pack_id(context.token), row)
+    _link(context, record_key, subjects)
+
+
 def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) -> None:
     """Records an action of the Raft layer, such as a membership change, which is not applied as an audited command."""
     _put(context, context.tables.audit, record_id, record, 0)

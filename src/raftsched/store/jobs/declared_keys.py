@@ -7,6 +7,7 @@ cancels it. The first byte of a key identifies the kind of row.
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys
+from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 
 # (prefix, sequence number u64) -> the key of a declaration that no application owns, and whose one-off jobs have run
 # and been deleted. It is kept so that declaring the same jobs again does not rerun them. The number of such
@@ -116,3 +117,8 @@ def triggered(command: command_pb2.TriggerWorkflow) -> bytes:
     workflow = command.workflow
     parts = ("workflow", str(workflow.id), workflow.namespace, workflow.name, command.key)
     return keys.digest_key(part.encode() for part in parts)
+
+
+def about_job(namespace: str, name: str) -> str:
+    """Returns the `Once.about` of the requests that change the job with this name."""
+    return f"ensure/{declaration(RESOURCE_KIND_JOB, namespace, name).hex()}"

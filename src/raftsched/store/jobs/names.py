@@ -5,10 +5,12 @@ makes commits slow. From level 2 on, a name is keyed by its text, in `sorted_nam
 name has a row in at most one of the two tables, and moves to the second when a job takes it again.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from raftsched.store import keys
-from raftsched.store.environment import Reader
+from raftsched.store import keys, rows
+from raftsched.store.cursors import keys_with_prefix
+from raftsched.store.environment import Reader, Reads
+from raftsched.store.jobs import job_table
 from raftsched.store.writer import Writer
 
 # A namespace and a name in it.
@@ -23,6 +25,36 @@ def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
     (key,) = _sorted_keys([(namespace, name)])
     tables = reader.tables
     return reader.get(tables.sorted_names, key) or reader.get(tables.names, keys.job_name(namespace, name))
+
+
+def current_jobs(reads: Reads, names: Sequence[Name]) -> list[bytes | None]:
+    """Like `current_job`, for each of the names."""
+    if reads.entries(reads.tables.names):
+        return [current_job(reads, *name) for name in names]
+    wanted = _sorted_keys(names)
+    return [*map(dict(reads.get_many(reads.tables.sorted_names, wanted)).get, wanted)]
+
+
+def scan(reads: Reads, namespace: str, prefix: str, after: bytes = b"") -> Iterator[tuple[bytes, str, bytes]]:
+    """Yields (position, name, job) for the names that may have this prefix, beyond the position `after`.
+
+    The order is that of the names' first bytes. If the prefix is longer than those, the caller must compare it again.
+    Names from level 1 are not found.
+    """
+    cursor, start = reads.cursor(reads.tables.sorted_names), f"{namespace}\0{prefix}".encode()[:_TEXT_BYTES]
+    for key in keys_with_prefix(cursor, start, max(start, after + b"\0")):
+        yield key, _name_at(reads, key, packed_job := cursor.value()), packed_job
+
+
+def every_name(reads: Reads) -> Iterator[tuple[str, bytes]]:
+    """Yields (name, job) for the names of all namespaces, except those from level 1."""
+    return ((_name_at(reads, key, job), job) for key, job in reads.cursor(reads.tables.sorted_names))
+
+
+def _name_at(reads: Reads, key: bytes, packed_job: bytes) -> str:
+    if len(key) > _TEXT_BYTES:
+        return rows.job_name(job_table.get_definition(reads, packed_job) or b"")
+    return key.decode().partition("\0")[2]
 
 
 def has_any(writer: Writer, names: Sequence[Name]) -> bool:

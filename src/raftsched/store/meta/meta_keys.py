@@ -32,10 +32,12 @@ META_OUTDATING = b"outdating"
 META_HIDING_IN_ACTIONS = b"hiding_in_actions"
 META_HIDING_IN_AUDIT = b"hiding_in_audit"
 META_SHARD_OWNERS = b"shard_owners"
-# Prefix, then a job's id: the job was cancelled with more executions than one command could scan. Its remaining
-# unfinished executions are not leased.
+# Prefix, then a job's id: the job was cancelled with more executions than one command could scan, or is a named
+# schedule that was removed during a run. Its remaining unfinished executions are not leased.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
+# Prefix, then a group of named schedules: their number (u64); see jobs/schedule_records.py. From level 7 on.
+META_SCHEDULE_GROUP = b"schedule_group"
 # Prefix, then a job's id: its unfinished executions are listed in the table `unfinished`, although its overlap policy
 # does not normally need that list. A replay can cause this.
 META_TRACKED = b"tracked"

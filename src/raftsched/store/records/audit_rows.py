@@ -4,7 +4,8 @@
     audit_links: (subject, record id) -> empty
     audit_links: (b"r", record id, first subject of the section) -> the section's subjects, concatenated
 
-`audit_creates` has the creates of one-offs, so that a flood of them cannot push other records out.
+`audit_creates` has the creates of one-offs and the changes of named schedules, so that a flood of them cannot push
+other records out.
 
 `audit_links` indexes the records by *subject*: a job, a job name, a namespace, or the proposal (the Raft command) that
 made the change. Its second kind of row lists each record's subjects, so that the links can be found when the record is

@@ -20,7 +20,7 @@ from raftsched.state.rules.children import journal, parents
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_ready, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import kept_children
-from raftsched.state.rules.stopping.cancellation import set_cancelled
+from raftsched.state.rules.stopping.cancellation import is_cancelled, set_cancelled
 from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows, rows_beyond
 from raftsched.store.executions import families, family_walks, trees
@@ -61,7 +61,10 @@ def is_being_cancelled(context: ApplyContext, execution: int, execution_row: byt
     """Whether a cancel covers a leased execution, even if its worker does not know yet."""
     return bool(
         execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
-        or execution_row[rows.EXECUTION_JOB] in context.cancelling
+        or (
+            (packed_job := execution_row[rows.EXECUTION_JOB]) in context.cancelling
+            and is_cancelled(context, packed_job)
+        )
         or trees.is_cancelled(context.writer, context.executions, parents.family_for(context, execution, execution_row))
     )
 

@@ -116,7 +116,7 @@ def _stored(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_
     return one
 
 
-def _require_downstream_queues(context: ApplyContext, replaced: dict[tuple[frozenset[str], str], set[bytes]]) -> None:
+def require_downstream_queues(context: ApplyContext, replaced: dict[tuple[frozenset[str], str], set[bytes]]) -> None:
     """Refuses to replace jobs that would start a job of their namespace outside the caller's queues, as an update does.
 
     `replaced` has the jobs by the caller's queues and their namespace.
@@ -188,7 +188,7 @@ class Decision:
                 one.is_past_deadline = 0 < deadline_ms <= now_ms - one.due_ms
             one.sends += 1
             self.job_ids.append(one.job)
-        _require_downstream_queues(context, restricted)
+        require_downstream_queues(context, restricted)
 
     def _absorber(self, occupants: list[Occupant], policy: Policy) -> Occupant | None:
         """Removes the jobs that a send ends from `occupants`, and returns the job into which it is merged, if any."""

@@ -14,7 +14,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, job_table
+from raftsched.store.jobs import declared_keys, job_table, schedule_records
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2, execution_pb2
 
@@ -50,12 +50,13 @@ def forget(context: ApplyContext, key: bytes, resource_id: int | None = None) ->
 
 
 def forget_job(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    """Removes the job's declaration, and its entry from `index_retired_steps`.
+    """Removes the job's declaration or its record as a named schedule, and its entry from `index_retired_steps`.
 
     Call before the job is deleted or renamed.
     """
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(packed_job))
+        schedule_records.forget(context.writer, packed_job)
         _unindex_step(context, packed_job, job_row)
         expiry.check_upstream_failed(context, [packed_job])
 

@@ -8,7 +8,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.calendars import Calendar, CalendarUse, calendar_of
 from raftsched.model.errors import ImpossibleState, InvalidField
-from raftsched.model.recurrence import CronSchedule, Fold, Gap
+from raftsched.model.recurrence import CronSchedule
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
@@ -44,19 +44,7 @@ def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[C
             )
         uses.append(CalendarUse(_as_value(value), use.rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY, use.calendar))
         version = max(version, rows.CALENDAR.unpack_from(value)[0])
-    return (
-        CronSchedule(
-            expressions=(schedule.expression, *schedule.more_expressions),
-            time_zone=schedule.time_zone,
-            exclude=tuple(schedule.exclude),
-            gap=Gap(schedule.gap or Gap.SHIFT),
-            fold=Fold(schedule.fold or Fold.FIRST),
-            start_ms=schedule.start_ms or None,
-            end_ms=schedule.end_ms or None,
-            calendars=tuple(uses),
-        ),
-        version,
-    )
+    return CronSchedule.of(schedule, tuple(uses)), version
 
 
 def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData = TZDATA) -> command_pb2.TickRules:

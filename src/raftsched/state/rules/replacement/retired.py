@@ -9,7 +9,7 @@ from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
@@ -27,6 +27,7 @@ def set_flag(context: ApplyContext, packed_job: bytes, value: bytes, successor: 
     ):
         successor = b""
     context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT), value + successor)
+    schedule_records.forget(context.writer, packed_job)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), packed_job)
 

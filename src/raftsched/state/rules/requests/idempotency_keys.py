@@ -82,10 +82,13 @@ def remember_each(
     context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known], tags: Sequence[bytes] = ()
 ) -> None:
     """Records one request for each key in `own`. They come from `keys.idempotency`, and `tags` from `tags_of`."""
-    now_ms = context.now_ms
-    values = [one.pack(now_ms) for one in requests]
+    put_each(context, own, [one.pack(context.now_ms) for one in requests], tags)
+
+
+def put_each(context: ApplyContext, own: Sequence[bytes], values: Sequence[bytes], tags: Sequence[bytes]) -> None:
+    """Like `put`, for many unused keys, with the tags of their request ids."""
     context.writer.put_many(context.tables.idempotency, own, values)
-    prefix = keys.idempotency_time(now_ms, b"")
+    prefix = keys.idempotency_time(context.now_ms, b"")
     index_keys = [prefix + key for key in own]
     if any(tags):
         context.writer.put_many(context.tables.idempotency, index_keys, generated_ids.note(context, own, tags))

@@ -41,7 +41,7 @@ def was_applied(reader: Reader, once: command_pb2.Once) -> bool:
 
     Raises IdempotencyConflict if a different request used its id and target.
     """
-    known = reader.get(reader.tables.idempotency, _key(once))
+    known = reader.get(reader.tables.idempotency, key_of(once))
     if known is not None and known != once.fingerprint:
         raise IdempotencyConflict(field="request_id")
     return known is not None
@@ -49,7 +49,7 @@ def was_applied(reader: Reader, once: command_pb2.Once) -> bool:
 
 def is_taken(reader: Reader, once: command_pb2.Once) -> bool:
     """Whether any request has used this request_id for the same target."""
-    return reader.get(reader.tables.idempotency, _key(once)) is not None
+    return reader.get(reader.tables.idempotency, key_of(once)) is not None
 
 
 def check(once: command_pb2.Once) -> None:
@@ -64,10 +64,10 @@ def check(once: command_pb2.Once) -> None:
 
 def remember(context: ApplyContext, once: command_pb2.Once) -> None:
     """Records that the request has been applied."""
-    idempotency_keys.put(context, _key(once), once.fingerprint, once.key)
+    idempotency_keys.put(context, key_of(once), once.fingerprint, once.key)
 
 
-def _key(once: command_pb2.Once) -> bytes:
+def key_of(once: command_pb2.Once) -> bytes:
     # The table of request ids also has other kinds of keys. They cannot collide with this hash of four parts, because
     # they hash fewer parts, or a first part other than "once".
     return keys.digest_key((b"once", b"", once.about.encode(), once.key.encode()))

@@ -18,7 +18,7 @@ from raftsched.state.rules.retention.ages import is_closed
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions.table import EMPTY_RESULTS
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, schedule_records
 from raftsched.store.records import tombstones
 from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check
 
@@ -80,7 +80,11 @@ class OrderedRemoval:
         for execution_key, execution_row in gone.items():
             job_row = self.jobs[packed_job := execution_row[rows.EXECUTION_JOB]]
             if takes_job(execution_key, job_row):
-                closed[packed_job] = job_row
+                if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME and schedule_records.get(context.writer, packed_job):
+                    # A named schedule with a single date stays until it is removed, or saving it would run it again.
+                    job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+                else:
+                    closed[packed_job] = job_row
             elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
                 to_check.add(keys.unpack_id(packed_job))
         remove_closed_jobs(context, closed, gone, sweeps=False)

@@ -22,8 +22,9 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import catch_up, outages, overlap, predecessor_runs, skipped
 from raftsched.store import keys, rows
-from raftsched.store.executions import families
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.executions import families, journals
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
@@ -87,6 +88,8 @@ def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> N
     job_table.put(context.writer, packed_job, value)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, packed_job, job_row)
     context.state.jobs_cancelled += 1
+    if job.name:
+        schedule_records.forget(context.writer, packed_job)
     if not job.last_execution and (siblings := families.range_of(context.writer, number)):
         families.add_counts(context.writer, siblings, failed=1)
     if not job.last_execution and context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
@@ -126,6 +129,25 @@ def cancel_when_leased(context: ApplyContext, packed_job: bytes) -> None:
     """
     context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, b"")
     context.cancelling.add(packed_job)
+
+
+def may_be_flagged(context: ApplyContext, taken: ExecutionBatch) -> bool:
+    """Whether a lease must look for the flag of `cancel_when_leased` among these executions' jobs."""
+    return context.level < levels.NAMED_SCHEDULES or not context.cancelling.isdisjoint(taken.packed_jobs())
+
+
+def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
+    """Whether a flagged job is cancelled or deleted. Otherwise it is a removed schedule that finishes its runs."""
+    job_row = job_table.get(context.writer, packed_job)
+    return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
+
+
+def may_continue(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
+    """Whether an execution of a flagged job may be leased again, as a flow of a removed schedule that has begun."""
+    if is_cancelled(context, execution_row[rows.EXECUTION_JOB]):
+        return False
+    execution = keys.unpack_id(execution_key)
+    return bool(journals.of_execution(context.writer, execution) or families.of_execution(context.writer, execution))
 
 
 def cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

@@ -62,10 +62,39 @@ def skip_due_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, rea
         and not is_awaiting_ticks
         and _is_tick_reached(context, job_row)
     ):
-        _record_passed(context, packed_job, job_row, reason)
+        if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+            _record_passed(context, packed_job, job_row, reason, context.now_ms)
     elif is_awaiting_ticks and context.level >= levels.SKIPS_WHILE_AWAITING_TICKS:
         processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
         skipped.record_between(context, packed_job, job_row, reason, processed_ms, context.now_ms)
+
+
+def pass_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
+    """Records a paused job's due ticks as skipped, and moves it to the next. Returns its row. A one-off completes."""
+    profile, reason = context.catalog.profile(job_row[rows.JOB_PROFILE]), execution_pb2.SKIP_REASON_PAUSED
+    tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    until_ms = context.now_ms - profile.jitter_of(keys.unpack_id(packed_job))
+    if tick_ms > until_ms:
+        return job_row
+    awaiting_key = job_row[rows.JOB_SCHEDULE] + packed_job
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        skipped.record_one(context, packed_job, job_row, reason, tick_ms, is_tick=False)
+        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
+        complete_now(context, packed_job, job_row)
+        return rows.changed_job(job_row, state=rows.JOB_COMPLETED)
+    timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+    if context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None:
+        skipped.record_between(context, packed_job, job_row, reason, tick_ms, until_ms)
+        next_ms = None
+    else:
+        tick_ms = _record_passed(context, packed_job, job_row, reason, until_ms)
+        if (next_ms := timetable.after(tick_ms)) is None:
+            context.writer.put(context.tables.awaiting_ticks, awaiting_key, b"")
+    # A job that awaits ticks continues after the time in its row. An interval keeps its phase by that time.
+    job_row = rows.changed_job(job_row, scheduled_for_ms=next_ms or (tick_ms if timetable.is_interval else until_ms))
+    job_table.put(context.writer, packed_job, job_row)
+    catch_up.caught_up(context, packed_job, job_row)
+    return job_row
 
 
 def _is_due(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
@@ -77,14 +106,14 @@ def _is_tick_reached(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _record_passed(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
+def _record_passed(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int, until_ms: int) -> int:
+    """Records the ticks from the job's next one up to `until_ms` as skipped, and returns the last of them."""
     first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
-        return
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     number = catch_up.saved_tick_number(context, timetable, packed_job, first_ms)
-    last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
+    last_ms, _, missed = timetable.latest(first_ms, until_ms, number=number)
     skipped.record(context, timetable, packed_job, reason, first_ms, last_ms, missed + 1)
+    return last_ms
 
 
 def leave_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:

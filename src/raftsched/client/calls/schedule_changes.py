@@ -1,0 +1,111 @@
+"""Sends ChangeSchedules requests. A cluster below level 7 gets the Apply request of release 0.6.0, if there is one."""
+
+from collections import deque
+from collections.abc import Sequence
+
+from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError
+from raftsched.client.transport import request_ids
+from raftsched.client.transport.compatibility import is_unknown_field
+from raftsched.common.schedule_owners import application_of
+from raftsched.v1 import apply_pb2, job_pb2
+
+# The extra time that a call gets for each of its changes.
+_WORK_S = 0.002
+
+
+async def change_schedules(
+    client: ClientPart, request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool = False
+) -> Sequence[job_pb2.ScheduleResult]:
+    """Makes the changes, and returns their results. `is_stored` says that the request may be sent again much later."""
+    if len(request.changes) > 1:
+        work_s = _WORK_S * len(request.changes)
+        return (await client._mutate(lambda stubs: stubs.jobs.ChangeSchedules, request, work_s)).results
+    try:
+        return [await _change_one(client, request)]
+    except RaftschedError as error:
+        if not (isinstance(error, NodeTooOld) or is_unknown_field(error)):
+            raise
+        if (earlier := _as_apply(request, is_stored=is_stored)) is None:
+            raise NodeTooOld(
+                "This change of a schedule needs raftsched 0.7.0 or later on all nodes.", metadata={"release": "0.7.0"}
+            ) from error
+    return [await change_by_apply(client, earlier)]
+
+
+async def _change_one(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> job_pb2.ScheduleResult:
+    """A removal by prefix takes a call for each page, and its result counts them all."""
+    removed, page = 0, request
+    while (result := (await client._change_schedule(page)).results[0]).next_page_token:
+        removed += result.removed
+        page = job_pb2.ChangeSchedulesRequest.FromString(request.SerializeToString())
+        page.changes[0].page_token = result.next_page_token
+    request_ids.succeeded(request.request_id)
+    if removed:
+        result.existed, result.removed = True, result.removed + removed
+    return result
+
+
+def _as_apply(request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool) -> apply_pb2.ApplyRequest | None:
+    (change,) = request.changes
+    job, name = change.save, f"{change.handler}@{change.name}"
+    is_zoned_interval = job.cron.time_zone and job.cron.expression.lstrip().lower().startswith(("@every", "rate"))
+    recurs = job.HasField("interval") or (job.HasField("cron") and not is_zoned_interval)
+    if change.HasField("paused") or not (change.remove or recurs):
+        return None
+    earlier = apply_pb2.ApplyRequest(
+        namespace=request.namespace,
+        application=application_of(name),
+        prune=change.remove,
+        request_id=request.request_id,
+        remember_request=is_stored,
+    )
+    if recurs:
+        earlier.jobs.append(job)
+        earlier.jobs[0].name = name
+    return earlier
+
+
+async def change_by_apply(client: ClientPart, request: apply_pb2.ApplyRequest) -> job_pb2.ScheduleResult:
+    """Makes a change in the form of release 0.6.0. Its result has no next run."""
+    try:
+        results = (await client._mutate(lambda stubs: stubs.apply.Apply, request)).results
+    except InvalidField as error:
+        error.field = error.field.replace("jobs[0]", "changes[0].save", 1)
+        raise
+    return job_pb2.ScheduleResult(existed=any(one.outcome != apply_pb2.ENSURE_OUTCOME_CREATED for one in results))
+
+
+async def change_each(client: ClientPart, changes: Sequence[Pending]) -> None:
+    """Sends stored requests of one change each, in any order, and sets their outcomes. A refusal affects no other.
+
+    If the cluster is unavailable for the client's timeout, that error is raised, and later requests are not tried.
+    """
+    queue = deque(one for one in changes if _can_share_a_call(one.request))
+    while len(together := Bulk.take(queue, BULK_REQUESTS)) > 1:
+        sends = Bulk(Pending(job_pb2.Send(change_schedules=one.request)) for one in together)
+        try:
+            await client._creates.call_bulk(sends, client._timeout_s)
+        except RaftschedError as error:
+            if error.retryable:
+                raise
+        finally:
+            for one, send in zip(together, sends, strict=True):
+                if send.response is not None:
+                    one.succeed(send.response.results[0])
+                    client._index = max(client._index, send.response.index)
+    for one in (one for one in changes if not one.is_final):
+        try:
+            if isinstance(one.request, apply_pb2.ApplyRequest):
+                one.succeed(await change_by_apply(client, one.request))
+            else:
+                one.succeed((await change_schedules(client, one.request, is_stored=True))[0])
+        except RaftschedError as error:
+            one.fail(error)
+            if error.retryable:
+                raise
+
+
+def _can_share_a_call(request: job_pb2.ChangeSchedulesRequest | apply_pb2.ApplyRequest) -> bool:
+    return isinstance(request, job_pb2.ChangeSchedulesRequest) and not request.changes[0].remove_all

@@ -1,0 +1,349 @@
+"""The methods with which a task saves, pauses, removes, lists and refreshes its named schedules."""
+
+import hashlib
+import logging
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Unpack
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.internal.app_rpc import AppRpc
+from raftsched.client.internal.client_rpc import ClientRpc
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, optional_time, require
+from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.tasks.sending import Origin, Sender
+from raftsched.client.tasks.settings import NamedScheduleSettings, SharedSettings, require_known
+from raftsched.client.types.values import Job, JobSpec
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.model.limits import NAME_MAX_LENGTH, PAGE_SIZE_MAX
+from raftsched.v1 import job_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
+
+logger = logging.getLogger(__name__)
+
+P = ParamSpec("P")
+
+
+class Defaults:
+    """The settings that a task gives to its named schedules. All copies of the task share it."""
+
+    def __init__(self, handler: str, settings: Mapping[str, Any]) -> None:
+        self._handler, self._settings = handler, _shared(settings)
+        self.encoder = convert.JobEncoder("")
+
+    @cached_property
+    def message(self) -> job_pb2.TaskSettings:
+        job = convert.job_message(JobSpec(self._handler, **self._settings), "", needs_schedule=False)
+        return job_pb2.TaskSettings(job=job, version=hashlib.sha256(canonical_bytes(job)).hexdigest()[:16])
+
+    @cached_property
+    def version(self) -> str:
+        return self.message.version
+
+
+class NamedSchedule(Generic[P]):
+    """The name, timing and pause of one of a task's schedules, as returned by `Task.recurring`."""
+
+    __slots__ = ("_name", "_paused", "_settings", "_task", "job_name")
+
+    def __init__(self, task: "TaskSchedules[P]", name: str, settings: Mapping[str, Any], paused: bool | None) -> None:
+        # The name with which `Client.get` and the command line find the schedule's job.
+        self.job_name = f"{task.name}@{name}"
+        self._task, self._name, self._settings, self._paused = task, name, settings, paused
+
+    def __repr__(self) -> str:
+        return f"<NamedSchedule {self.job_name}>"
+
+    def schedule(self, /, *args: P.args, **kwargs: P.kwargs) -> datetime | None:
+        """Creates the schedule, or updates it to these arguments, this timing and the task's current settings.
+
+        Returns the next run, or None if there is none. Arguments, errors and the timeout are those of `Task.send`.
+
+        A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
+        arguments. A `run_at` runs once for each new date. A date in the past means now, unless the schedule has run.
+
+        A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change other than by the
+        time zone, or if the limit is raised or removed. A relative `start` or `end` counts from the first call that
+        gave that value, so renew a schedule with an absolute `end`.
+
+        With `using(request_id=...)`, the repeat of a call does not undo later calls.
+
+        In Django, the change waits for the commit or goes through the outbox, like a send. The next run then follows
+        from the timing alone, without calendars and the stored schedule. An application's own Sender cannot carry the
+        change, so that raises CannotCallHere.
+        """
+        change = self.prepare(*args, **kwargs)
+        return change.next_run_of(change.submit())
+
+    async def aschedule(self, /, *args: P.args, **kwargs: P.kwargs) -> datetime | None:
+        """The awaitable form of `schedule`, for any event loop."""
+        change = self.prepare(*args, **kwargs)
+        return change.next_run_of(await change.asubmit())
+
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> OutgoingSchedule:
+        """Encodes a call of `schedule` for `Worker.schedule_many` or SQLAlchemy's `Outbox.add`. Raises InvalidField.
+
+        The result has a `next_run_time`.
+        """
+        task = self._task
+        payload = task._body.codec.encode_arguments(args, kwargs)
+        spec = JobSpec(
+            task.name, name=self.job_name, payload=payload, content_type="application/json", **self._settings
+        )
+        spec = task._origin._with_time_zone(spec) or spec
+        change = job_pb2.ScheduleChange(handler=task.name, name=self._name, task_version=task._defaults.version)
+        task._defaults.encoder.fill(change.save, spec)
+        if self._paused is not None:
+            change.paused = self._paused
+        if task._own_settings:
+            change.own_settings.extend(task._own_settings)
+        return OutgoingSchedule(task._origin, change, spec, task._request_id, task._sender)
+
+
+class StoredSchedule:
+    """One of a task's named schedules, as `Task.schedules` lists it."""
+
+    def __init__(self, message: job_pb2.Job) -> None:
+        self._message = message
+        # The name that `Task.recurring` takes.
+        self.name = message.name.partition("@")[2]
+
+    def __repr__(self) -> str:
+        return f"<StoredSchedule {self._message.name}>"
+
+    @property
+    def paused(self) -> bool:
+        return self._message.HasField("pause_time")
+
+    @property
+    def next_run_time(self) -> datetime | None:
+        """None if the schedule is paused or has finished."""
+        return optional_time(self._message, "next_run_time")
+
+    @cached_property
+    def job(self) -> Job:
+        """The schedule's job, with its timing and its last run. `Task.arguments` decodes its payload."""
+        return convert.job_value(self._message)
+
+
+@dataclass(frozen=True, slots=True)
+class Refreshed:
+    """The result of `Task.refresh_schedules`.
+
+    `conflicts` has the schedules that stay as they are, because their own settings do not go with the task's new ones:
+    the reason by name.
+    """
+
+    changed: int
+    conflicts: Mapping[str, str]
+
+
+class TaskSchedules(Generic[P]):
+    """The base class of Task, whose constructor sets the attributes below.
+
+    In Django, every change waits for the commit or goes through the outbox. It then returns None, because its outcome
+    is not known yet. Request ids work as in `NamedSchedule.schedule`.
+    """
+
+    name: str
+    _origin: Origin
+    _body: Body
+    _settings: dict[str, Any]
+    _own_settings: tuple[str, ...]
+    _request_id: str | None
+    _sender: Sender | None
+    _defaults: Defaults
+
+    def recurring(
+        self, name: str, *, paused: bool | None = None, **timing: Unpack[NamedScheduleSettings]
+    ) -> NamedSchedule[P]:
+        """Describes a named schedule of this task: `digest.recurring("ada", cron="0 8 * * *").schedule(user_id)`.
+
+        It makes no call. The schedule's job is named "TASK@NAME", and has the task's settings, but neither its job key
+        nor any part of the schedule in `Worker.task`. Raises InvalidField.
+
+        Args:
+            name: Identifies the schedule among those of this task.
+            paused: Whether the schedule is paused after the save. With None, a stored schedule keeps its pause.
+            timing: See JobSpec. It needs `cron`, `every`, or `run_at` for a single date, which ignores `time_zone`.
+        """
+        require_known(timing, NamedScheduleSettings.__optional_keys__)
+        if timing.get("run_at") is not None:
+            timing.pop("time_zone", None)
+        elif timing.get("cron") is None and timing.get("every") is None:
+            raise InvalidField("give cron, every or run_at", field="cron")
+        if paused is not None:
+            require(paused, bool, "paused")
+        shared = _shared(self._settings)
+        for key in self._own_settings:
+            if key not in shared and self._settings.get(key) is not None:
+                field = "job_name" if key == "name" else key
+                raise InvalidField("applies to a send, and not to a schedule", field=field)
+        return NamedSchedule(self, self._checked(name), shared | timing, paused)
+
+    def unschedule(self, name: str) -> bool | None:
+        """Removes the named schedule and its dead letters, and returns whether it existed.
+
+        A running attempt finishes, and so does a flow that has begun. Nothing else starts, not even a retry. Scheduling
+        the name again creates a new job, whose overlap policy counts a run of the old one.
+        """
+        return _existed(self.prepare_unschedule(name).submit())
+
+    async def aunschedule(self, name: str) -> bool | None:
+        """The awaitable form of `unschedule`."""
+        return _existed(await self.prepare_unschedule(name).asubmit())
+
+    def prepare_unschedule(self, name: str) -> OutgoingSchedule:
+        """Returns a call of `unschedule` for `Worker.schedule_many` or SQLAlchemy's `Outbox.add`."""
+        return self._change(self._checked(name), remove=True)
+
+    def unschedule_all(self, prefix: str) -> int | None:
+        """Like `unschedule` for all names that begin with `prefix`, which must end in "/". Returns their number."""
+        return _removed(self.prepare_unschedule_all(prefix).submit())
+
+    async def aunschedule_all(self, prefix: str) -> int | None:
+        """The awaitable form of `unschedule_all`."""
+        return _removed(await self.prepare_unschedule_all(prefix).asubmit())
+
+    def prepare_unschedule_all(self, prefix: str) -> OutgoingSchedule:
+        """Like `prepare_unschedule`, for `unschedule_all`."""
+        if not self._checked(prefix, "prefix").endswith("/"):
+            raise InvalidField('must end in "/", so that "7/" does not match "70/"', field="prefix")
+        return self._change(prefix, remove_all=True)
+
+    def pause(self, name: str) -> bool | None:
+        """Pauses the named schedule, and returns whether it exists. A run that has begun keeps its retries."""
+        return _existed(self.prepare_pause(name).submit())
+
+    async def apause(self, name: str) -> bool | None:
+        """The awaitable form of `pause`."""
+        return _existed(await self.prepare_pause(name).asubmit())
+
+    def prepare_pause(self, name: str) -> OutgoingSchedule:
+        """Like `prepare_unschedule`, for `pause`."""
+        return self._change(self._checked(name), paused=True)
+
+    def resume(self, name: str) -> bool | None:
+        """Resumes the named schedule, and returns whether it exists.
+
+        It begins with its next tick, unless it was saved with the `catch_up` policy LATEST or ALL.
+        """
+        return _existed(self.prepare_resume(name).submit())
+
+    async def aresume(self, name: str) -> bool | None:
+        """The awaitable form of `resume`."""
+        return _existed(await self.prepare_resume(name).asubmit())
+
+    def prepare_resume(self, name: str) -> OutgoingSchedule:
+        """Like `prepare_unschedule`, for `resume`."""
+        return self._change(self._checked(name), paused=False)
+
+    def schedules(self, prefix: str = "") -> Iterator[StoredSchedule]:
+        """Yields the task's named schedules whose names begin with `prefix`, in the order of their names.
+
+        It sees every change that the cluster has confirmed, but none that waits for a commit or in an outbox.
+        """
+        request = self._list_request(prefix)
+        while True:
+            yield from AppRpc(self._origin).call(partial(_next_page, request), ClientPart)
+            if not request.page_token:
+                return
+
+    async def aschedules(self, prefix: str = "") -> AsyncIterator[StoredSchedule]:
+        """The asynchronous form of `schedules`."""
+        request = self._list_request(prefix)
+        while True:
+            for one in await AppRpc(self._origin).acall(partial(_next_page, request)):
+                yield one
+            if not request.page_token:
+                return
+
+    def refresh_schedules(self, *settings: str) -> Refreshed:
+        """Gives all named schedules of the task the settings that it has now, such as its queue. Safe to repeat.
+
+        Call it once after a deployment. A schedule keeps its timing, its arguments, its pause, and the settings that
+        `using` gave it. A save or a removal that happens meanwhile wins. The call does not wait for a commit.
+
+        Args:
+            settings: Names such as "queue". A schedule that was saved by release 0.6.0, or created as a plain job, does
+                not record which settings are its own, so it gets only these.
+        """
+        return AppRpc(self._origin).call(partial(self._refresh, settings), ClientPart)
+
+    async def arefresh_schedules(self, *settings: str) -> Refreshed:
+        """The awaitable form of `refresh_schedules`."""
+        return await AppRpc(self._origin).acall(partial(self._refresh, settings))
+
+    async def _refresh(self, settings: Sequence[str], client: ClientPart) -> Refreshed:
+        fields = {"namespace": self._origin.namespace, "settings": settings}
+        request, changed, conflicts = build(job_pb2.RefreshSchedulesRequest, **fields), 0, dict[str, str]()
+        request.task.CopyFrom(self._defaults.message)
+        while True:
+            page = await ClientRpc(client).call(lambda stubs: stubs.jobs.RefreshSchedules, request)
+            changed, request.page_token = changed + page.changed, page.next_page_token
+            conflicts.update(page.conflicts)
+            if not request.page_token:
+                return Refreshed(changed, conflicts)
+
+    def _list_request(self, prefix: str) -> job_pb2.ListSchedulesRequest:
+        fields = {"namespace": self._origin.namespace, "handler": self.name, "page_size": PAGE_SIZE_MAX}
+        return build(job_pb2.ListSchedulesRequest, prefix=prefix, **fields)
+
+    def _change(self, name: str, **fields: Any) -> OutgoingSchedule:
+        change = job_pb2.ScheduleChange(handler=self.name, name=name, **fields)
+        return OutgoingSchedule(self._origin, change, None, self._request_id, self._sender)
+
+    def _checked(self, name: str, field: str = "name") -> str:
+        require(name, str, field)
+        if not (0 < len(name) <= (most := NAME_MAX_LENGTH - len(self.name) - 1) and name.isprintable()):
+            raise InvalidField(f"must be 1 to {most} printable characters", field=field)
+        return name
+
+
+def _shared(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in settings.items() if key in SharedSettings.__optional_keys__}
+
+
+def _existed(result: job_pb2.ScheduleResult | None) -> bool | None:
+    return None if result is None else result.existed
+
+
+def _removed(result: job_pb2.ScheduleResult | None) -> int | None:
+    return None if result is None else result.removed
+
+
+async def _next_page(request: job_pb2.ListSchedulesRequest, client: ClientPart) -> list[StoredSchedule]:
+    """Fetches a page, and advances the request's token."""
+    request.read.CopyFrom(ClientRpc(client).read_options(linearizable=True))
+    page = await ClientRpc(client).call(lambda stubs: stubs.jobs.ListSchedules, request)
+    request.page_token = page.next_page_token
+    return [*map(StoredSchedule, page.jobs)]
+
+
+async def warn_of_stale_schedules(
+    tasks: Iterable[TaskSchedules[...]], namespace: str, served: Sequence[str], client: "Client"
+) -> None:
+    """Logs a warning for each task whose named schedules need a refresh, or a queue that this worker does not serve."""
+    request = job_pb2.CheckSchedulesRequest(namespace=namespace, tasks=[task._defaults.message for task in tasks])
+    try:
+        response = await ClientRpc(client).call(lambda stubs: stubs.jobs.CheckSchedules, request)
+    except RaftschedError as error:
+        logger.debug("the tasks' named schedules could not be checked: %s", error)
+        return
+    for needs in response.needs:
+        if needs.refresh:
+            logger.warning(
+                "named schedules of the task %s have other settings than the task: call its refresh_schedules() once,"
+                ' and name the settings for schedules of release 0.6.0, as in refresh_schedules("queue")',
+                needs.handler,
+            )
+        for queue in (one for one in needs.queues if one not in served):
+            text = "named schedules of the task %s are in the queue %s, which this worker does not serve"
+            logger.warning(text, needs.handler, queue)

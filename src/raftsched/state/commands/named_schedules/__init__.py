@@ -1,0 +1,9 @@
+"""Applies ChangeSchedules, which saves, pauses and removes named schedules. From level 7 on.
+
+store/jobs/schedule_records.py says what a named schedule is. The state machine itself compares each save with the
+stored job, so a change costs one command and needs no plan that could be out of date.
+
+* `batch` walks through the command. It skips the saves that change nothing, and creates new jobs together.
+* `saving` changes one existing schedule.
+* `removal` removes one.
+"""
