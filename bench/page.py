@@ -210,6 +210,24 @@ def celery() -> str:
 
 
 @block
+def schedule_costs() -> str:
+    result = read("schedule_costs.json")
+
+    def cell(row: Json, name: str) -> str:
+        own, other = row["cost"][name], row["its_cost"][name]
+        return f"{number(own)} µs ({own / other:.2f}×)"
+
+    rows = [(row["call"], row["beside"], cell(row, "elapsed_us"), cell(row, "node_cpu_us")) for row in result["rows"]]
+    head = (
+        f"With {result['count']:,} schedules on one node",
+        "Compared with",
+        "Elapsed time of each",
+        "Node CPU of each",
+    )
+    return table("schedule_costs.json", [result], head, rows)
+
+
+@block
 def failover() -> str:
     result = read("failover.json")
     figures = {

@@ -15,6 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_ses
 
 from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles, Worker
 from raftsched.outbox import Backlog
+from raftsched.outbox.sqlalchemy import Outbox
 from tests.cluster.harness import Cluster
 from tests.cluster.shops import django_environment, started
 from tests.postgres import Postgres
@@ -188,3 +189,20 @@ def test_a_driver_in_autocommit_mode_is_refused(postgres: Postgres, database: st
     engine = sql.create_engine(postgres.url(database), connect_args={"autocommit": True}, poolclass=sql.NullPool)
     with engine.begin() as connection, pytest.raises(InvalidField, match="autocommit mode"):
         alchemy.outbox.add(connection, JobSpec("ship"))
+
+
+@pytest.mark.usefixtures("local")
+def test_the_changes_of_a_schedule_arrive_in_the_order_of_their_commits(postgres: Postgres, database: str) -> None:
+    metadata, engine = sql.MetaData(), sql.create_engine(postgres.url(database))
+    outbox = Outbox(metadata)
+    metadata.create_all(engine)
+    with engine.connect() as last, engine.connect() as first:
+        outbox.add(last, ship.recurring("a", every=60).prepare(0))
+        last.rollback()
+        outbox.add(last, ship.prepare_unschedule("a"), ship.recurring("a", every=60).prepare(2))
+        outbox.add(first, ship.recurring("a", every=60).prepare(1))
+        first.commit()
+        last.commit()
+    assert outbox.relay(engine, app.client).hand_over() == 3
+    assert [ship.arguments(one.job.payload) for one in ship.schedules()] == [{"order": 2}]
+    engine.dispose()

@@ -275,7 +275,7 @@ SAME_PRIVATE_NAMES = {
     "celery/internals.py": {"_pool"},
     "client/attempt/family.py": {"_request_id"},
     "client/tasks/task.py": {"_request_id", "_releasable_id"},
-    "client/tasks/named_schedules.py": {"_with_time_zone"},
+    "client/tasks/task_schedules.py": {"_with_time_zone"},
     "client/worker/tasks.py": {"_run"},
 }
 

@@ -27,7 +27,6 @@ SERVER_MODULES = (
     "prometheus_client",
     "pysyncobj",
     "rich",
-    "tzdata",
     "uvloop",
     "watchfiles",
     "xxhash",
@@ -35,7 +34,7 @@ SERVER_MODULES = (
     "yarl",
 )
 # Most commands only call a cluster and print its response, and these modules suffice for them.
-OPERATOR_MODULES = ("rich", "tzdata")
+OPERATOR_MODULES = ("rich",)
 
 _KEEP_ONE = (
     f"keep only one: run pip uninstall {SERVER} {CLIENT}, and install either {SERVER} or {CLIENT}[server]. In a uv "

@@ -55,7 +55,7 @@ def _max_delay_ms(job: job_pb2.Job) -> int:
     return max_ms
 
 
-def refuse_key(job: job_pb2.Job, kind: str = "a workflow step or a declared job") -> None:
+def refuse_key(job: job_pb2.Job, kind: str = "a workflow step, a named schedule or a declared job") -> None:
     """Raises InvalidField if the job has a key or one of its settings."""
     if job.key:
         raise InvalidField(f"does not apply to {kind}; leave it unset", field="key")

@@ -178,7 +178,7 @@ def _every(cron: job_pb2.Cron) -> command_pb2.Schedule | None:
     for field in _OTHERS:
         if getattr(cron, field) != getattr(job_pb2.Cron(), field):
             raise InvalidField(
-                "@every without a time zone takes no other settings; use an `interval` (--every) for a start or an end",
+                "@every takes no other schedule settings; use an `interval` (--every) for a start or an end",
                 field=field,
             )
     return command_pb2.Schedule(every_ms=length_ms)

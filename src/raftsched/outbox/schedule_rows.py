@@ -13,13 +13,17 @@ the rows by their request ids.
 import hashlib
 import uuid
 from collections.abc import Sequence
+from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.fields import checked_request_id
+from raftsched.client.messages.fields import EPOCH, checked_request_id
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.transport import stand_in
+from raftsched.inputs.timing import first_run_ms
+from raftsched.model import errors as node_errors
 from raftsched.outbox.table import Claimed, check_job, now_ms, row_request_id
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -46,14 +50,28 @@ class Scope(NamedTuple):
 
 
 def check_change(change: OutgoingSchedule) -> None:
-    """Raises InvalidField for anything that the cluster would refuse, except for what depends on its state."""
-    if change.spec is not None:
+    """Raises InvalidField for anything that the cluster would refuse, except for what depends on its state.
+
+    Sets a save's `next_run_time`.
+    """
+    if change.change.HasField("save"):
         job = job_pb2.Job()
         job.CopyFrom(change.change.save)
         if job.HasField("run_at"):
             job.ClearField("catch_up")
         check_job(job)
-        _ = change.next_run_time
+        first_run = _first_run(job)
+        change.next_run_time = None if change.change.paused else first_run
+
+
+def _first_run(job: job_pb2.Job) -> datetime | None:
+    time_ms = stand_in.current.now_ms() if stand_in.current else now_ms()
+    try:
+        first_ms = first_run_ms(job, time_ms)
+    except node_errors.InvalidField as error:
+        field = error.field.removeprefix("cron.").removeprefix("interval.")
+        raise InvalidField(error.message, field="cron" if field == "expression" else field) from None
+    return None if first_ms is None or first_ms < time_ms else EPOCH + timedelta(milliseconds=first_ms)
 
 
 def schedule_rows(changes: Sequence[OutgoingSchedule], request_id: str | None) -> list[dict[str, Any]]:

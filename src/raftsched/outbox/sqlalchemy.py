@@ -85,8 +85,7 @@ class Outbox:
     ) -> None:
         """Writes the jobs in the session's transaction.
 
-        It also takes the results of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like, and then flushes
-        the session first.
+        It also takes the results of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like.
 
         With a `request_id`, a transaction that the application repeats creates no duplicate job. Raises InvalidField
         for an invalid job, and for a session in which the job could outlive a rollback, such as one in autocommit mode.
@@ -140,11 +139,11 @@ class Outbox:
         if jobs := [row for row in rows if row["due_ms"] != DUE_OFFSET_MS]:
             session.execute(insert, jobs)
         if changes := rows[len(jobs) :]:
-            # The ids of one schedule's rows must be in the order of the commits. So the application's own rows are
-            # locked first, and PostgreSQL numbers the changes again at the commit, in case it locks them later.
-            if not isinstance(session, sql.Connection) and not _is_flushing(session):
-                session.flush()
+            # The ids of one schedule's rows must be in the order of the commits. So PostgreSQL numbers the changes
+            # again at the commit. In other databases, the application's own rows are locked first.
             if connection.dialect.name != "postgresql":
+                if not isinstance(session, sql.Connection) and session.autoflush:
+                    _flush(session)
                 session.execute(insert, changes)
                 return
             if connection not in self._uncommitted:
@@ -167,9 +166,13 @@ class Outbox:
         return [*new_rows(specs, self._namespace, request_id), *schedule_rows(changes, request_id)]
 
 
-def _is_flushing(session: Session | scoped_session[Any]) -> bool:
-    """Whether the caller is a listener of a flush, such as `after_insert`. A second flush would fail then."""
-    return bool((session() if isinstance(session, scoped_session) else session)._flushing)
+def _flush(session: Session | scoped_session[Any]) -> None:
+    try:
+        session.flush()
+    except sql.exc.InvalidRequestError as error:
+        # The caller may be a listener of a flush, such as `after_flush`.
+        if "already flushing" not in str(error):
+            raise
 
 
 def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connection) -> T:

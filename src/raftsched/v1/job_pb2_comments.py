@@ -170,7 +170,7 @@ COMMENTS = {
     'raftsched.v1.SendJobsRequest.timeout_ms': 'How long the caller waits for the response. 0 means no limit.',
     'raftsched.v1.Send.traceparent': "The W3C trace context, which a unary call has in its headers. The stream's headers do not count.",
     'raftsched.v1.Send.id_only': 'If true, the job in the response has only its id, which is faster.',
-    'raftsched.v1.Send.change_schedules': 'A ChangeSchedules call, in place of `request`. Since 0.7.0.',
+    'raftsched.v1.Send.change_schedules': 'A ChangeSchedules call, in place of `request`. Nodes before 0.7.0 refuse it.',
     'raftsched.v1.SendJobsResponse.outcomes': 'One for each send, in the same order.',
     'raftsched.v1.CreateOutcome.changed_schedules': 'Only for Send.change_schedules.',
     'raftsched.v1.CreateError': 'The error that CreateJob would have returned: google.rpc.Status, field by field.',

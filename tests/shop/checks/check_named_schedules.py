@@ -8,7 +8,7 @@ from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 
 from raftsched.client import InvalidField
-from raftsched.django import app, outbox
+from raftsched.django import app, outbox, sending
 from raftsched.testing import LocalCluster
 from tests.shop.checks.check_signals import rolled_back
 
@@ -59,7 +59,8 @@ class NamedSchedules(TransactionTestCase):
             self.hourly.schedule(2)
             with rolled_back():
                 self.hourly.schedule(3)
-            digest.recurring("bob", every=HOUR).schedule(4)
+            assert digest.recurring("bob", every=HOUR).schedule(4) == self.cluster.now + HOUR
+            assert not outbox.all_rows().exists(), "the rows get their ids when the transaction holds all its locks"
         with rolled_back():
             digest.unschedule("ada")
         digest.unschedule("bob")
@@ -67,3 +68,10 @@ class NamedSchedules(TransactionTestCase):
         assert outbox.relay().hand_over() == 5
         self.cluster.advance(HOUR)
         assert digests == [2]
+
+    def test_the_lack_of_the_outbox_is_logged_once(self):
+        sending._warn_of_order.cache_clear()
+        with self.assertLogs("raftsched", "WARNING") as logs, transaction.atomic():
+            self.hourly.schedule(1)
+            assert digest.pause("ada") is None
+        assert (len(logs.records), [one.paused for one in digest.schedules()]) == (1, [True])

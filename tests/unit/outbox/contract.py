@@ -12,6 +12,7 @@ from unittest import mock
 import pytest
 
 from raftsched.client import (
+    Calendar,
     InvalidField,
     JitterMode,
     JobSpec,
@@ -356,14 +357,28 @@ class RelayContract:
         assert self.relay().hand_over() == 7
         assert self.schedules() == {"digest@ada": 4}
 
-    def test_a_job_does_not_wait_for_a_backlog_of_changes(self):
-        self.enterContext(mock.patch.multiple("raftsched.outbox.relay", ROUND_ROWS=4, ROUND_CHANGES=2))
-        self.change(*(self.digest(user) for user in range(5)))
-        self.write(JobSpec("mail"))
-        relay = self.relay()
-        assert relay._send(relay._claim()) == (3, None)
-        assert [job.handler for job in self.cluster.jobs()] == ["mail", "digest"]
-        assert (relay.hand_over(), self.schedules()) == (3, {"digest@ada": 4})
+    def test_a_removal_by_prefix_keeps_its_place_among_the_changes_below_it(self):
+        self.change(
+            self.digest(1, "7/a/x"), self.digest(2, "70/a"), self.digest(3, "7/b", cron="@daily", calendars=["x"])
+        )
+        slow = self.relay()
+        claimed = slow._claim()
+        self.change(DIGEST.prepare_unschedule_all("7/"), self.digest(4, "7/c"), DIGEST.prepare_pause("70/a"))
+        self.change(self.digest(5, "7/d/x"), DIGEST.prepare_unschedule_all("7/d/"))
+        with self.assertLogs("raftsched", "WARNING"):
+            assert self.relay().hand_over() == 7
+            slow._send(claimed)
+        assert (self.schedules(), slow.backlog()) == ({"digest@7/c": 4}, EMPTY)
+
+    def test_a_retried_change_does_not_undo_a_later_one(self):
+        self.change(self.digest(1, cron="@daily", calendars=["holidays"]))
+        with self.assertLogs("raftsched", "ERROR"):
+            self.relay().hand_over()
+        self.cluster.client.put_calendar(Calendar("holidays"))
+        self.relay().retry(self.relay().set_aside()[0].id)
+        self.change(self.digest(2))
+        with mock.patch("raftsched.outbox.relay.ROUND_ROWS", 1):
+            assert (self.relay().hand_over(), self.schedules()) == (2, {"digest@ada": 2})
 
     def test_a_slow_relay_does_not_undo_a_later_change_even_if_its_own_had_no_effect(self):
         for first, second, wanted in ((None, 1, {"digest@ada": 1}), (1, None, {}), (2, 3, {"digest@ada": 3})):
@@ -405,9 +420,9 @@ class RelayContract:
         assert (self.relay().hand_over(), self.schedules()) == (3, {"digest@ada": 3, "digest@bob": 2})
 
     def test_changes_wait_for_the_clusters_level(self):
-        self.change(self.digest(1), self.digest(2))
+        self.change(self.digest(1, every=60, paused=False), self.digest(2))
         self.write(JobSpec("mail"))
-        too_high = {"REMEMBERED_APPLIES": levels.HIGHEST + 1, "RELEASE_OF_LEVEL": {levels.HIGHEST + 1: "9.0.0"}}
+        too_high = {"NAMED_SCHEDULES": levels.HIGHEST + 1, "RELEASE_OF_LEVEL": {levels.HIGHEST + 1: "9.0.0"}}
         with mock.patch.multiple(levels, **too_high), pytest.raises(NodeTooOld):
             self.relay().hand_over()
         with later(minutes=1):
@@ -418,6 +433,10 @@ class RelayContract:
             ("cron", {"cron": "61 * * * *"}),
             ("time_zone", {"cron": "H 8 * * *", "time_zone": "Mars"}),
             ("every", {"every": 0.5}),
+            ("cron", {"cron": "0 0 30 2 *"}),
+            ("exclude", {"cron": "@daily", "exclude": ["* * * * *"]}),
+            ("jitter", {"every": 60, "jitter": 31, "jitter_mode": JitterMode.AROUND}),
+            ("max_runs", {"run_at": self.cluster.now, "max_runs": 2}),
             ("name", {"name": "a" * 200}),
         ):
             with pytest.raises(InvalidField, match=f"^{field}: "):

@@ -117,6 +117,7 @@ class CommandBuilder:
         takes_over: bool = False,
         may_have_ended: bool = False,
         allows_keys: bool = False,
+        caches_crons: bool = False,
     ) -> None:
         """Starts an empty command.
 
@@ -127,7 +128,10 @@ class CommandBuilder:
         already covered.
 
         `may_have_ended` accepts a schedule that has no tick left before its absolute end time, and flags it as ended.
+
+        `caches_crons` says that later commands are likely to repeat the cron schedules, as those of a batch are.
         """
+        self._caches_crons = caches_crons
         self._now_ms = now_ms
         self._allows_keys = allows_keys
         self._schedules = NewSchedules(
@@ -166,7 +170,9 @@ class CommandBuilder:
         self._check_keys(keys, names)
         seeds = _seeds(kinds, schedules, names) if "cron" in kinds else [None] * len(jobs)
         rests = [*zip(map(JobParts.SerializeToString, jobs), kinds, schedules, seeds, strict=True)]
-        distinct = {rest: self._add_rest(*rest, waits_for, len(jobs) > 1) for rest in dict.fromkeys(rests)}
+        distinct = {
+            rest: self._add_rest(*rest, waits_for, self._caches_crons or len(jobs) > 1) for rest in dict.fromkeys(rests)
+        }
         self._shared += (shared := [*map(distinct.__getitem__, rests)])
         self._profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
         _check_texts(names, limits.NAME_MAX_LENGTH, "name")

@@ -64,7 +64,7 @@ def command_of(portions: Sequence[Portion], now_ms: int, find: FindCalendar) -> 
 
 
 def _builder_with(edits: Sequence[Edit], now_ms: int, find: FindCalendar) -> CommandBuilder:
-    builder = CommandBuilder(now_ms, find, takes_over=True, may_have_ended=True)
+    builder = CommandBuilder(now_ms, find, takes_over=True, may_have_ended=True, caches_crons=True)
     if jobs := [JobParts.FromString(one.job) for one in edits if one.job]:
         builder.add_all(jobs)
     return builder

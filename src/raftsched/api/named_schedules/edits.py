@@ -111,7 +111,7 @@ class Changes:
         try:
             _fill_in(job, namespace=self.namespace, handler=change.handler, name=name)
             if (timing := job.WhichOneof("schedule")) not in _TIMINGS:
-                raise InvalidField("a schedule needs cron, interval or run_at", field=timing or "schedule")
+                raise InvalidField("a named schedule needs cron, interval or run_at", field=timing or "cron")
             if is_relative := job.HasField("start_delay") or job.HasField("end_delay"):
                 self.relative.append(len(self.edits))
             if timing != "cron" or is_relative:

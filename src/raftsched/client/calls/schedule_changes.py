@@ -2,10 +2,11 @@
 
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 
 from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError
+from raftsched.client.errors import InvalidField, JobNotFound, NodeTooOld, RaftschedError
 from raftsched.client.transport import request_ids
 from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.common.schedule_owners import application_of
@@ -68,13 +69,20 @@ def _as_apply(request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool) -> ap
 
 
 async def change_by_apply(client: ClientPart, request: apply_pb2.ApplyRequest) -> job_pb2.ScheduleResult:
-    """Makes a change in the form of release 0.6.0. Its result has no next run."""
+    """Makes a change in the form of release 0.6.0."""
     try:
         results = (await client._mutate(lambda stubs: stubs.apply.Apply, request)).results
     except InvalidField as error:
         error.field = error.field.replace("jobs[0]", "changes[0].save", 1)
         raise
-    return job_pb2.ScheduleResult(existed=any(one.outcome != apply_pb2.ENSURE_OUTCOME_CREATED for one in results))
+    result = job_pb2.ScheduleResult(existed=any(one.outcome != apply_pb2.ENSURE_OUTCOME_CREATED for one in results))
+    if request.jobs and results and not request.remember_request:
+        # Another caller may have deleted the job already.
+        with suppress(JobNotFound):
+            read = job_pb2.GetJobRequest(id=results[0].id, read=client._read(linearizable=False))
+            if (job := (await client._call(lambda stubs: stubs.jobs.GetJob, read)).job).HasField("next_run_time"):
+                result.next_run_time.CopyFrom(job.next_run_time)
+    return result
 
 
 async def change_each(client: ClientPart, changes: Sequence[Pending]) -> None:

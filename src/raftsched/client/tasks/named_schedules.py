@@ -2,9 +2,8 @@
 
 import asyncio
 import contextvars
-import time
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
 from typing import Protocol, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
@@ -13,9 +12,8 @@ from raftsched.client.errors import CannotCallHere, InvalidField, RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.batches import BATCH_BYTES
-from raftsched.client.messages.fields import EPOCH, checked_request_id, optional_time
+from raftsched.client.messages.fields import checked_request_id, optional_time
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
-from raftsched.client.transport import stand_in
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -25,49 +23,35 @@ _YIELD_EVERY = 100
 
 
 class OutgoingSchedule:
-    """One change of a named schedule that has been prepared, but not sent. Only a save has a `spec`."""
+    """One change of a named schedule that has been prepared, but not sent."""
 
-    __slots__ = ("change", "origin", "request_id", "sender", "spec")
+    __slots__ = ("_make_spec", "change", "next_run_time", "origin", "request_id", "sender")
 
     def __init__(
         self,
         origin: Origin,
         change: job_pb2.ScheduleChange,
-        spec: JobSpec | None,
+        make_spec: Callable[[], JobSpec] | None,
         request_id: str | None,
         sender: Sender | None,
     ) -> None:
         self.origin = origin
         self.change = change
-        self.spec = spec
+        self._make_spec = make_spec
         # What `Task.using` has given.
         self.request_id, self.sender = request_id, sender
+        # Set when a save is deferred: the first run that its timing has, or None if it has none or pauses.
+        self.next_run_time: datetime | None = None
+
+    @property
+    def spec(self) -> JobSpec | None:
+        """The job that a save stores."""
+        return self._make_spec() if self._make_spec else None
 
     @property
     def job_name(self) -> str:
         """The name of the schedule's job, or the prefix of such names."""
         return f"{self.change.handler}@{self.change.name}"
-
-    @property
-    def next_run_time(self) -> datetime | None:
-        """The first run that a save's timing has, or None if it has none or pauses. Raises InvalidField.
-
-        It makes no call, so it knows neither calendars nor the stored schedule, with its pause, runs and phase.
-        """
-        # Most processes never check a timing themselves.
-        from raftsched.inputs.timing import first_run_ms
-        from raftsched.model import errors as node_errors
-
-        if self.spec is None:
-            return None
-        now_ms = stand_in.current.now_ms() if stand_in.current else time.time_ns() // 1_000_000
-        try:
-            first_ms = first_run_ms(self.change.save, now_ms)
-        except node_errors.InvalidField as error:
-            field = error.field.removeprefix("cron.").removeprefix("interval.")
-            raise InvalidField(error.message, field="cron" if field == "expression" else field) from None
-        has_none = first_ms is None or first_ms < now_ms or self.change.paused
-        return None if has_none else EPOCH + timedelta(milliseconds=first_ms or 0)
 
     def submit(self) -> job_pb2.ScheduleResult | None:
         """Makes the change and returns its result, or defers it and returns None."""
@@ -79,8 +63,7 @@ class OutgoingSchedule:
         return results[0] if results else None
 
     def next_run_of(self, result: job_pb2.ScheduleResult | None) -> datetime | None:
-        """Returns the next run after a save. A cluster below level 7 reports none, and no job."""
-        return optional_time(result, "next_run_time") if result and result.job_id else self.next_run_time
+        return self.next_run_time if result is None else optional_time(result, "next_run_time")
 
 
 class ScheduleBatch:
@@ -214,7 +197,7 @@ def _batches(
             advice = "give request_id and sender to schedule_many of the task's own application, for all changes"
             raise InvalidField(advice, field=f"changes[{position}]")
         # A removal by prefix needs a request of its own.
-        own_bytes = BATCH_BYTES if one.spec is None and one.change.remove_all else one.change.ByteSize()
+        own_bytes = BATCH_BYTES if one.change.remove_all else one.change.ByteSize()
         if batch and (len(batch) == _BATCH_CHANGES or size_bytes + own_bytes > BATCH_BYTES):
             yield finished()
             batch, size_bytes = [], 0

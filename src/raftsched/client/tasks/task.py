@@ -27,7 +27,7 @@ from raftsched.client.tasks.settings import (
     require_known,
 )
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
-from raftsched.client.tasks.task_schedules import Defaults, TaskSchedules
+from raftsched.client.tasks.task_schedules import TaskDefaults, TaskSchedules, Templates
 from raftsched.client.types.progress import Progress
 from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import job_pb2
@@ -58,7 +58,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         self._sender: Sender | None = None
         # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
-        self._defaults = Defaults(self.name, settings)
+        self._templates = Templates(TaskDefaults(self.name, settings), settings, ())
         known_tasks[self.name] = body
         _defined[self.name] = self
 
@@ -144,6 +144,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())
         other._own_settings = tuple(sorted({*self._own_settings, *given, *labels}))
+        if given:
+            other._templates = Templates(self._templates.defaults, other._settings, other._own_settings)
         if request_id is not None:
             other._request_id = checked_request_id(request_id)
         if sender is not None:

@@ -1,10 +1,11 @@
 """The methods with which a task saves, pauses, removes, lists and refreshes its named schedules."""
 
 import hashlib
+import json
 import logging
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Unpack
 
@@ -19,8 +20,6 @@ from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import NamedScheduleSettings, SharedSettings, require_known
 from raftsched.client.types.values import Job, JobSpec
-from raftsched.inputs.canonical import canonical_bytes
-from raftsched.model.limits import NAME_MAX_LENGTH, PAGE_SIZE_MAX
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
@@ -30,8 +29,13 @@ logger = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 
+_PLAIN_TYPES = frozenset({str, int, float, timedelta, type(None)})
+_MAX_TEMPLATES = 50_000
+# From job.proto.
+_JOB_NAME_MAX_LENGTH, _PAGE_SIZE_MAX = 200, 1_000
 
-class Defaults:
+
+class TaskDefaults:
     """The settings that a task gives to its named schedules. All copies of the task share it."""
 
     def __init__(self, handler: str, settings: Mapping[str, Any]) -> None:
@@ -40,23 +44,62 @@ class Defaults:
 
     @cached_property
     def message(self) -> job_pb2.TaskSettings:
-        job = convert.job_message(JobSpec(self._handler, **self._settings), "", needs_schedule=False)
-        return job_pb2.TaskSettings(job=job, version=hashlib.sha256(canonical_bytes(job)).hexdigest()[:16])
+        settings = {**self._settings, "labels": {}}
+        job = convert.job_message(JobSpec(self._handler, **settings), "", needs_schedule=False)
+        # Labels are hashed apart, because protobuf serializes a map in an order that differs between processes.
+        labels = self._settings.get("labels") or {}
+        version = hashlib.sha256(job.SerializeToString() + json.dumps({**labels}, sort_keys=True).encode())
+        job.labels.update(labels)
+        return job_pb2.TaskSettings(job=job, version=version.hexdigest()[:16])
 
-    @cached_property
-    def version(self) -> str:
-        return self.message.version
+
+class Templates:
+    """Caches the saves of one copy of a task by their timing: serialized, and without name, arguments and pause."""
+
+    def __init__(self, defaults: TaskDefaults, settings: Mapping[str, Any], own_settings: Sequence[str]) -> None:
+        self.defaults, self._own_settings = defaults, own_settings
+        self.settings = _shared(settings)
+        self._known: dict[Hashable, bytes] = {}
+
+    def of(self, timing: Mapping[str, Any], default_zone: str, make_spec: Callable[[], JobSpec]) -> bytes:
+        # Other values may be mutable, or equal without meaning the same, like the two times of a repeated hour.
+        key = (default_zone, *timing.items()) if _PLAIN_TYPES.issuperset(map(type, timing.values())) else None
+        if template := self._known.get(key):
+            return template
+        spec, version = make_spec(), self.defaults.message.version
+        change = job_pb2.ScheduleChange(
+            handler=str(spec.handler), task_version=version, own_settings=self._own_settings
+        )
+        self.defaults.encoder.fill(change.save, spec)
+        template = change.SerializeToString()
+        if key is not None:
+            if len(self._known) >= _MAX_TEMPLATES:
+                self._known.clear()
+            self._known[key] = template
+        return template
 
 
 class NamedSchedule(Generic[P]):
     """The name, timing and pause of one of a task's schedules, as returned by `Task.recurring`."""
 
-    __slots__ = ("_name", "_paused", "_settings", "_task", "job_name")
-
-    def __init__(self, task: "TaskSchedules[P]", name: str, settings: Mapping[str, Any], paused: bool | None) -> None:
+    def __init__(
+        self,
+        origin: Origin,
+        body: Body,
+        job_name: str,
+        settings: Mapping[str, Any],
+        request_id: str | None,
+        sender: Sender | None,
+        *,
+        paused: bool | None = None,
+        templates: Templates | None = None,
+    ) -> None:
         # The name with which `Client.get` and the command line find the schedule's job.
-        self.job_name = f"{task.name}@{name}"
-        self._task, self._name, self._settings, self._paused = task, name, settings, paused
+        self.job_name = job_name
+        self._origin, self._body, self._request_id, self._sender = origin, body, request_id, sender
+        # The task's settings are in `_templates`.
+        self._timing, self._paused = settings, paused
+        self._templates = templates or Templates(TaskDefaults(body.name, {}), {}, ())
 
     def __repr__(self) -> str:
         return f"<NamedSchedule {self.job_name}>"
@@ -90,21 +133,24 @@ class NamedSchedule(Generic[P]):
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> OutgoingSchedule:
         """Encodes a call of `schedule` for `Worker.schedule_many` or SQLAlchemy's `Outbox.add`. Raises InvalidField.
 
-        The result has a `next_run_time`.
+        After `Outbox.add`, the result has a `next_run_time`.
         """
-        task = self._task
-        payload = task._body.codec.encode_arguments(args, kwargs)
-        spec = JobSpec(
-            task.name, name=self.job_name, payload=payload, content_type="application/json", **self._settings
+        payload = self._body.codec.encode_arguments(args, kwargs)
+        change = job_pb2.ScheduleChange.FromString(
+            self._templates.of(self._timing, self._origin._time_zone, self._spec)
         )
-        spec = task._origin._with_time_zone(spec) or spec
-        change = job_pb2.ScheduleChange(handler=task.name, name=self._name, task_version=task._defaults.version)
-        task._defaults.encoder.fill(change.save, spec)
+        change.name, job = self.job_name.partition("@")[2], change.save
+        job.name, job.payload = self.job_name, payload
         if self._paused is not None:
             change.paused = self._paused
-        if task._own_settings:
-            change.own_settings.extend(task._own_settings)
-        return OutgoingSchedule(task._origin, change, spec, task._request_id, task._sender)
+        return OutgoingSchedule(self._origin, change, partial(self._spec, payload), self._request_id, self._sender)
+
+    def _spec(self, payload: bytes | None = None) -> JobSpec:
+        settings = {**self._templates.settings, **self._timing}
+        spec = JobSpec(
+            self._body.name, name=self.job_name, payload=payload, content_type="application/json", **settings
+        )
+        return self._origin._with_time_zone(spec) or spec
 
 
 class StoredSchedule:
@@ -159,7 +205,7 @@ class TaskSchedules(Generic[P]):
     _own_settings: tuple[str, ...]
     _request_id: str | None
     _sender: Sender | None
-    _defaults: Defaults
+    _templates: Templates
 
     def recurring(
         self, name: str, *, paused: bool | None = None, **timing: Unpack[NamedScheduleSettings]
@@ -181,12 +227,14 @@ class TaskSchedules(Generic[P]):
             raise InvalidField("give cron, every or run_at", field="cron")
         if paused is not None:
             require(paused, bool, "paused")
-        shared = _shared(self._settings)
         for key in self._own_settings:
-            if key not in shared and self._settings.get(key) is not None:
+            if key not in SharedSettings.__optional_keys__ and self._settings.get(key) is not None:
                 field = "job_name" if key == "name" else key
                 raise InvalidField("applies to a send, and not to a schedule", field=field)
-        return NamedSchedule(self, self._checked(name), shared | timing, paused)
+        job_name, using = f"{self.name}@{self._checked(name)}", (self._request_id, self._sender)
+        return NamedSchedule(
+            self._origin, self._body, job_name, timing, *using, paused=paused, templates=self._templates
+        )
 
     def unschedule(self, name: str) -> bool | None:
         """Removes the named schedule and its dead letters, and returns whether it existed.
@@ -284,7 +332,7 @@ class TaskSchedules(Generic[P]):
     async def _refresh(self, settings: Sequence[str], client: ClientPart) -> Refreshed:
         fields = {"namespace": self._origin.namespace, "settings": settings}
         request, changed, conflicts = build(job_pb2.RefreshSchedulesRequest, **fields), 0, dict[str, str]()
-        request.task.CopyFrom(self._defaults.message)
+        request.task.CopyFrom(self._templates.defaults.message)
         while True:
             page = await ClientRpc(client).call(lambda stubs: stubs.jobs.RefreshSchedules, request)
             changed, request.page_token = changed + page.changed, page.next_page_token
@@ -293,7 +341,7 @@ class TaskSchedules(Generic[P]):
                 return Refreshed(changed, conflicts)
 
     def _list_request(self, prefix: str) -> job_pb2.ListSchedulesRequest:
-        fields = {"namespace": self._origin.namespace, "handler": self.name, "page_size": PAGE_SIZE_MAX}
+        fields = {"namespace": self._origin.namespace, "handler": self.name, "page_size": _PAGE_SIZE_MAX}
         return build(job_pb2.ListSchedulesRequest, prefix=prefix, **fields)
 
     def _change(self, name: str, **fields: Any) -> OutgoingSchedule:
@@ -302,7 +350,8 @@ class TaskSchedules(Generic[P]):
 
     def _checked(self, name: str, field: str = "name") -> str:
         require(name, str, field)
-        if not (0 < len(name) <= (most := NAME_MAX_LENGTH - len(self.name) - 1) and name.isprintable()):
+        most = _JOB_NAME_MAX_LENGTH - len(self.name) - 1
+        if not (0 < len(name) <= most and name.isprintable()):
             raise InvalidField(f"must be 1 to {most} printable characters", field=field)
         return name
 
@@ -331,7 +380,9 @@ async def warn_of_stale_schedules(
     tasks: Iterable[TaskSchedules[...]], namespace: str, served: Sequence[str], client: "Client"
 ) -> None:
     """Logs a warning for each task whose named schedules need a refresh, or a queue that this worker does not serve."""
-    request = job_pb2.CheckSchedulesRequest(namespace=namespace, tasks=[task._defaults.message for task in tasks])
+    request = job_pb2.CheckSchedulesRequest(
+        namespace=namespace, tasks=[task._templates.defaults.message for task in tasks]
+    )
     try:
         response = await ClientRpc(client).call(lambda stubs: stubs.jobs.CheckSchedules, request)
     except RaftschedError as error:

@@ -144,6 +144,7 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "AmendJournal",
         "BulkChangeKeys",
         "CancelChildren",
+        "CheckSchedules",
         "CheckWait",
         "Claim",
         "Complete",

@@ -37,7 +37,7 @@ from tests.unit.raft.callers import make_certificate
 HOUR = timedelta(hours=1)
 START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
-READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup")
+READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup|CheckSchedules")
 # Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "WriteKeys", "StartVerification"}
 UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren", "ReportSchedules"}
@@ -47,6 +47,8 @@ UNAUDITED |= {"PublishBroadcasts", "ReceiveBroadcasts"}
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 # The audit records of these calls are built from their plan, in `ensured_record`.
 BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit", "SyncSchedules"}
+# The state machine builds these records, since only it knows what has changed.
+BY_STATE = {"ChangeSchedules", "RefreshSchedules"}
 # The calls whose commands are named differently.
 COMMANDS = {
     "CreateGrant": "put_grant",
@@ -76,8 +78,8 @@ def test_every_write_call_is_in_the_audit_table() -> None:
     modules = [one.name for one in pkgutil.iter_modules(v1.__path__) if one.name.endswith("_pb2")]
     files = [importlib.import_module(f"{v1.__name__}.{name}").DESCRIPTOR for name in modules]
     calls = {call.name for file in files for service in file.services_by_name.values() for call in service.methods}
-    assert calls > UNAUDITED | BY_RAFT | BY_PLAN
-    changing = {call for call in calls - UNAUDITED - BY_RAFT - BY_PLAN if not READS.match(call)}
+    assert calls > UNAUDITED | BY_RAFT | BY_PLAN | BY_STATE
+    changing = {call for call in calls - UNAUDITED - BY_RAFT - BY_PLAN - BY_STATE if not READS.match(call)}
     commands = {COMMANDS.get(call) or re.sub(r"\B([A-Z])", r"_\1", call).lower() for call in changing}
     assert commands == ACTIONS.keys()
     assert commands <= set(command_pb2.Command.DESCRIPTOR.fields_by_name)

@@ -119,7 +119,8 @@ USE = job_pb2.CalendarUse
 REFUSED: list[tuple[dict[str, Any], str, str]] = [
     ({"expression": "H(9-3) 2 * * *"}, "expression", "minute `H(9-3)`: the range ends before it begins"),
     ({"expression": "@every soon"}, "expression", "is not a duration"),
-    ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "@every takes no other"),
+    ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "only an interval of whole days"),
+    ({"expression": "@every 2d", "time_zone": "UTC"}, "start", "needs its first day and time"),
     ({"expression": "@every 5m", "end": at(9)}, "end", "@every takes no other"),
     ({"more_expressions": ["@every 5m"]}, "more_expressions[0]", "@every stands alone"),
     ({"more_expressions": ["0 3 * * *", "61 * * * *"]}, "more_expressions[1]", "61 is not in the range 0–59"),

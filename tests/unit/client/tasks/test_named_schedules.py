@@ -1,11 +1,8 @@
 """A task has any number of named schedules, which the application creates, changes and removes."""
 
 import asyncio
-import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
-from itertools import accumulate
 from typing import Any
 
 import pytest
@@ -13,7 +10,6 @@ import pytest
 from raftsched.client import (
     BulkKind,
     CannotCallHere,
-    DeadlineExceeded,
     InvalidField,
     JitterMode,
     Job,
@@ -26,13 +22,11 @@ from raftsched.client import (
     Worker,
     current_context,
 )
-from raftsched.client.internal.app_rpc import AppRpc
-from raftsched.client.tasks import named_schedules
 from raftsched.testing import LocalCluster
 from tests.shop.roles import ClusterWithRoles
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks.collected import Collected
-from tests.waiting import DEADLINE_S, eventually, until
+from tests.waiting import DEADLINE_S, eventually
 
 HOUR = timedelta(hours=1)
 
@@ -140,45 +134,6 @@ def test_a_mistake_is_refused_by_its_field(using: Any, name: Any, timing: Any, u
     with pytest.raises(InvalidField) as refused:
         digest.using(**using).recurring(name, **timing).schedule(user)
     assert field in refused.value.field
-
-
-def test_gathered_changes_take_turns_before_their_timeouts_begin(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    deliver, steps = named_schedules.deliver_change, list[int]()
-
-    async def counted(*arguments: Any) -> None:
-        steps.append(1)
-        await asyncio.sleep(0)
-        await deliver(*arguments)
-        steps.append(-1)
-
-    async def schedule_all() -> None:
-        await asyncio.gather(*(digest.recurring(str(user), every=HOUR).aschedule(user) for user in range(20)))
-
-    monkeypatch.setattr(named_schedules, "deliver_change", counted)
-    asyncio.run(schedule_all())
-    assert (max(accumulate(steps)), len(cluster.jobs(digest))) == (named_schedules.CHANGES_AT_ONCE, 20)
-
-
-def test_the_changes_of_threads_take_turns_before_their_timeouts_begin(monkeypatch: pytest.MonkeyPatch) -> None:
-    begun, may_end, limit = list[int](), threading.Event(), named_schedules.CHANGES_AT_ONCE
-
-    def slow_send(*_: Any, **__: Any) -> None:
-        begun.append(1)
-        may_end.wait(DEADLINE_S)
-
-    monkeypatch.setattr(AppRpc, "send", slow_send)
-    with ThreadPoolExecutor(limit + 1) as threads:
-        changes = [threads.submit(digest.unschedule, str(user)) for user in range(limit)]
-        until(lambda: len(begun) == limit, "all slots are taken")
-        with monkeypatch.context() as impatient:
-            impatient.setattr(named_schedules, "_SLOT_WAIT_S", 0.0)
-            with pytest.raises(DeadlineExceeded, match="nothing was sent"):
-                digest.unschedule("impatient")
-        changes.append(threads.submit(digest.unschedule, "patient"))
-        may_end.set()
-    assert [change.result() for change in changes] == [None] * len(begun)
 
 
 def test_a_sender_that_cannot_defer_a_schedule_is_not_bypassed() -> None:

@@ -28,6 +28,7 @@ from tests.unit.state.support.any_order import QUEUES, AnyOrder
 from tests.unit.state.support.applications import drawn_application
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import CANCELLED, DEAD_LETTER, SUCCEEDED, create_command, profile
+from tests.unit.state.support.named_schedules import change_command
 
 _OF_SCHEDULE = 0
 RULES = [value for value in job_pb2.DependencyRule.values() if value]
@@ -222,6 +223,25 @@ class AnyCommand(AnyOrder):
         for _, plan in plans:
             if plan.writes:
                 self.node.do(plan.change)
+
+    @precondition(lambda self: self.node.machine.level >= levels.NAMED_SCHEDULES)
+    @rule(seed=st.integers(0, 10_000))
+    def change_schedules(self, seed: int) -> None:
+        rng, now_s = random.Random(seed), self.node.now_ms // 1000
+
+        def drawn() -> dict[str, Any]:
+            job: dict[str, Any] = {"queue": rng.choice(QUEUES), "payload": rng.choice((b"", b"x"))}
+            series = {"interval": {"every": {"seconds": rng.choice((2, 7))}}, "max_runs": rng.choice((0, 1))}
+            job |= rng.choice(
+                (series | {"overlap": rng.randint(1, 4)}, {"run_at": {"seconds": now_s + rng.randint(-99, 9)}})
+            )
+            save = {"save": job, "paused": rng.choice((None, None, True, False))}
+            return {"name": rng.choice(("7/a", "7/b"))} | rng.choice(
+                (save, save, {"paused": not seed % 2}, {"remove": True})
+            )
+
+        changes = [drawn() for _ in range(rng.randint(0, 4))] or [{"name": "7/", "remove_all": True}]
+        self.node.do(change_command(self.node.now_ms, *changes, key=rng.choice((b"", b"%d" % seed))))
 
     @precondition(lambda self: self.node.table("workflows"))
     @rule(data=st.data(), action=st.sampled_from(command_pb2.WorkflowAction.values()))

@@ -34,6 +34,7 @@ from tests.unit.state.support.machines import (
     minutely,
     profile,
 )
+from tests.unit.state.support.named_schedules import change_command
 from tests.unit.state.support.updates import update
 
 OPERATIONS = {one.name: one.message_type for one in command_pb2.Command.DESCRIPTOR.oneofs_by_name["op"].fields}
@@ -239,6 +240,13 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "reclaim": {"executions": 2},
         "evict": {"executions": 2, "value_bytes": 1_000},
         "record_timings": _timings(node, _NAME, batch=1),
+        "change_schedules": change_command(
+            node.now_ms,
+            *({"name": name, "save": {"interval": {"every": {"seconds": at + 1}}}} for at, name in enumerate("aab")),
+            {"name": "a", "paused": True},
+            {"name": "b", "remove": True},
+            key=b"new",
+        ),
         "close_circuits": command_pb2.CloseCircuits(handler="h"),
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},

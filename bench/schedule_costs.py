@@ -1,0 +1,185 @@
+"""Measures what named schedules cost on one node, beside plain jobs.
+
+    python -m bench.schedule_costs [--count N] [--out FILE]
+
+* An import of --count schedules, and the same again, beside `create_many` of the same jobs on a node of its own.
+* Single calls beside sends, on the node with those schedules and 10,000 dead letters. They take turns in --rounds
+  rounds. Through the outbox, each has a transaction of its own in SQLite, and one relay then sends them all.
+* The list of one user's two schedules, among 1,000 and among --count.
+
+Each row has the elapsed time and the node's CPU time for one item, and the same for the row that it is compared with.
+The exit code is 1 if a ratio exceeds its `limit`.
+"""
+
+import argparse
+import asyncio
+import json
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import sqlalchemy as sql
+
+from bench.support.machine import OUT, describe_run
+from bench.support.measure import read_process
+from raftsched.client import JobSpec, LimitScope, PermanentError, SyncClient, Worker
+from raftsched.outbox.sqlalchemy import Outbox
+from tests.cluster.harness import Cluster
+
+ZONES = ("Europe/Berlin", "America/New_York", "Asia/Tokyo", "UTC")
+CALLS = 200
+app = Worker(send_timeout=60)
+
+
+@app.task(name="remind")
+def remind(user: int) -> None: ...
+
+
+def timing(number: int) -> dict[str, Any]:
+    """One of 1,152 weekly schedules, none of which is due within two days."""
+    minute, weekday = number * 5 % 1_440, (time.gmtime().tm_wday + 5) % 7
+    return {"cron": f"{minute % 60} {minute // 60} * * {weekday}", "time_zone": ZONES[number // 288 % 4]}
+
+
+def name_of(number: int) -> str:
+    return f"{number // 2}/{number % 2}"
+
+
+class Meter:
+    def __init__(self, cluster: Cluster) -> None:
+        self._pid = cluster.nodes[1].pid
+
+    def of(self, count: int, work: Callable[[], object]) -> dict[str, float]:
+        began_s, cpu_s = time.monotonic(), read_process(self._pid).cpu_s
+        work()
+        used = {"elapsed_us": time.monotonic() - began_s, "node_cpu_us": read_process(self._pid).cpu_s - cpu_s}
+        return {name: round(used_s / count * 1e6, 1) for name, used_s in used.items()}
+
+    def of_each(self, call: Callable[[int], object], numbers: Sequence[int], then: Callable[[], object] = int) -> Any:
+        return self.of(len(numbers), lambda: ([*map(call, numbers)], then()))
+
+
+@contextmanager
+def one_node(directory: Path) -> Iterator[Meter]:
+    with closing(Cluster(directory, nodes=1, session_ttl_ms=10_000)) as cluster:
+        cluster.start()
+        app.addresses = (cluster.addresses[1],)
+        yield Meter(cluster)
+
+
+def create_plain(meter: Meter, count: int) -> dict[str, float]:
+    def spec(at: int) -> JobSpec:
+        name, payload = f"remind@{name_of(at)}", b'{"user":%d}' % at
+        return JobSpec("remind", name=name, payload=payload, content_type="application/json", **timing(at))
+
+    with SyncClient(app.addresses) as client:
+        return meter.of(count, lambda: client.create_many(map(spec, range(count))))
+
+
+def save_all(meter: Meter, numbers: range) -> dict[str, float]:
+    changes = (remind.recurring(name_of(at), **timing(at)).prepare(at) for at in numbers)
+    return meter.of(len(numbers), lambda: app.schedule_many(changes))
+
+
+def list_users(meter: Meter, count: int) -> dict[str, float]:
+    users = [at * count // 2_000 for at in range(1_000)]
+    return meter.of_each(lambda user: [*remind.schedules(f"{user}/")], users)
+
+
+async def add_dead_letters(count: int) -> None:
+    worker, left = Worker(app.addresses, concurrency=100), count
+
+    @worker.handler("fails")
+    async def fails(_: object) -> None:
+        nonlocal left
+        if not (left := left - 1):
+            worker.stop()
+        raise PermanentError
+
+    with SyncClient(app.addresses) as client:
+        await asyncio.to_thread(client.put_limit, LimitScope.HANDLER, "fails", ignore_streaks=True)
+        await asyncio.to_thread(client.create_many, [JobSpec("fails")] * count)
+    await worker.serve()
+
+
+def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[str, float]]:
+    metadata, engine = sql.MetaData(), sql.create_engine(f"sqlite:///{database}")
+    outbox, later = Outbox(metadata), remind.using(delay=86_400)
+    metadata.create_all(engine)
+    relay = outbox.relay(engine, app.client)
+
+    def committed(prepared: Any) -> None:
+        with engine.begin() as connection:
+            outbox.add(connection, prepared)
+
+    def saved(at: int, shift: int = 0) -> Any:
+        return remind.recurring(f"new-{at}/0", **timing(at + shift))
+
+    direct: dict[str, Callable[[int], object]] = {
+        "send": later.send,
+        "schedule": lambda at: saved(at).schedule(at),
+        "edit": lambda at: saved(at, 1).schedule(at),
+        "unschedule": lambda at: remind.unschedule(f"new-{at}/0"),
+    }
+    deferred: dict[str, Callable[[int], object]] = {
+        "outbox send": lambda at: committed(later.prepare(at)),
+        "outbox schedule": lambda at: committed(saved(at).prepare(at)),
+        "outbox unschedule": lambda at: committed(remind.prepare_unschedule(f"new-{at}/0")),
+    }
+    found: dict[str, list[dict[str, float]]] = {name: [] for name in direct | deferred}
+    for first in range(0, rounds * CALLS, CALLS):
+        for name, call in (direct | deferred).items():
+            numbers = range(first, first + CALLS)
+            found[name].append(meter.of_each(call, numbers, relay.hand_over if name in deferred else int))
+    engine.dispose()
+    return {name: {key: median(one[key] for one in runs) for key in runs[0]} for name, runs in found.items()}
+
+
+def measure(directory: Path, count: int, rounds: int) -> list[dict[str, Any]]:
+    with one_node(directory / "plain") as meter:
+        plain = create_plain(meter, count)
+    with one_node(directory / "few") as meter:
+        save_all(meter, range(1_000))
+        few = list_users(meter, 1_000)
+    with one_node(directory / "named") as meter:
+        imported, again = save_all(meter, range(count)), save_all(meter, range(count))
+        many = list_users(meter, count)
+        asyncio.run(add_dead_letters(min(10_000, count)))
+        single = single_calls(meter, rounds, directory / "outbox.db")
+    rows = [
+        ("import", imported, "create_many", plain, 2),
+        ("import, unchanged", again, "create_many", plain, 2),
+        *((name, single[name], "send", single["send"], 1.5) for name in ("schedule", "edit", "unschedule")),
+        *(
+            (name, single[name], "outbox send", single["outbox send"], 1.5)
+            for name in ("outbox schedule", "outbox unschedule")
+        ),
+        ("list", many, "list among 1,000", few, 2),
+    ]
+    return [dict(zip(("call", "cost", "beside", "its_cost", "limit"), row, strict=True)) for row in rows]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--count", type=int, default=1_000_000, help="the number of schedules (1000000)")
+    parser.add_argument("--rounds", type=int, default=5, help="(5)")
+    parser.add_argument(
+        "--out", type=Path, default=OUT / "schedule_costs.json", help="(build/bench/schedule_costs.json)"
+    )
+    arguments, header = parser.parse_args(), describe_run()
+    with tempfile.TemporaryDirectory(prefix="raftsched-schedules-") as directory:
+        rows = measure(Path(directory), arguments.count, arguments.rounds)
+    print(*map(json.dumps, rows), sep="\n")
+    result = {"benchmark": "schedule_costs", **header, "count": arguments.count, "rows": rows}
+    arguments.out.parent.mkdir(parents=True, exist_ok=True)
+    arguments.out.write_text(json.dumps(result, indent=2) + "\n")
+    return any(row["cost"]["elapsed_us"] > row["limit"] * row["its_cost"]["elapsed_us"] for row in rows)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

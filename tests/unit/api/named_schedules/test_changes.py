@@ -1,0 +1,203 @@
+"""ChangeSchedules on one node: refusals, repeats, races, and the requests of release 0.6.0."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.api.named_schedules import refreshing
+from raftsched.client import Client, ExecutionState, LimitScope, NodeTooOld, Worker
+from raftsched.common.schedule_owners import application_of
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
+from tests.unit.api.support import Api, refused, running_api
+
+HOURLY = {"interval": {"every": {"seconds": 3_600}}}
+
+
+def save(name: str = "a", **job: Any) -> dict[str, Any]:
+    return {"handler": "h", "name": name, "save": HOURLY | job}
+
+
+def remove(name: str = "a") -> dict[str, Any]:
+    return {"handler": "h", "name": name, "remove": True}
+
+
+async def change(api: Api, *changes: dict[str, Any], request_id: str | None = None) -> list[job_pb2.ScheduleResult]:
+    request = job_pb2.ChangeSchedulesRequest(changes=changes, request_id=request_id)
+    return [*(await api.jobs.ChangeSchedules(request)).results]
+
+
+async def stored(api: Api, **request: Any) -> dict[str, bytes]:
+    page = await api.jobs.ListSchedules(job_pb2.ListSchedulesRequest(handler="h", **{"page_size": 1_000} | request))
+    return {job.name.removeprefix("h@"): job.payload for job in page.jobs}
+
+
+async def as_in_0_6(api: Api, name: str, payload: bytes | None, **fields: Any) -> list[int]:
+    """Saves a schedule as that release does, or removes it without a payload. Returns the ids in the results."""
+    jobs = [] if payload is None else [job_pb2.Job(handler="h", name=f"h@{name}", payload=payload, **HOURLY)]
+    request = apply_pb2.ApplyRequest(application=application_of(f"h@{name}"), jobs=jobs, prune=not jobs, **fields)
+    return [one.id for one in (await apply_pb2_grpc.ApplyServiceStub(api.channel).Apply(request)).results]
+
+
+def raise_level(api: Api) -> None:
+    api.core.apply(command_pb2.Command(set_level={"level": levels.NAMED_SCHEDULES, "release": "0.7.0"}))
+
+
+@pytest.mark.parametrize(
+    ("wrong", "field"),
+    [
+        ({"handler": "h", "name": "b"}, "save"),
+        (remove() | {"remove": False}, "remove"),
+        (remove() | {"paused": True}, "paused"),
+        (remove("two\nlines"), "name"),
+        (remove() | {"handler": "a@b"}, "handler"),
+        ({"handler": "h", "name": "7", "remove_all": True}, "name"),
+        ({"handler": "h", "name": "7/", "remove_all": True}, "remove_all"),
+        (save(handler="other"), "save.handler"),
+        (save(key="k"), "save.key"),
+        (save(priority=10), "save.priority"),
+        (save() | {"save": {"delay": {"seconds": 1}}}, "save.delay"),
+        (
+            save() | {"save": {"cron": {"expression": "@daily", "calendars": [{"calendar": "x"}]}}},
+            "save.cron.calendars",
+        ),
+    ],
+)
+async def test_an_invalid_change_is_named_and_nothing_changes(api: Api, wrong: dict[str, Any], field: str) -> None:
+    async with refused() as error:
+        await change(api, save(), wrong, save("c"))
+    assert (error.reason, await stored(api)) == ("INVALID_FIELD", {})
+    assert error.field.startswith(f"changes[1].{field}")
+
+
+async def test_concurrent_changes_share_commands_and_fail_one_by_one(api: Api) -> None:
+    before = api.core.machine.applied_index
+    sends = [{"change_schedules": {"changes": [save(str(at), priority=10 * (at == 7))]}} for at in range(40)]
+    response = await api.channel.stream_stream(
+        "/raftsched.v1.JobService/SendJobs",
+        job_pb2.SendJobsRequest.SerializeToString,
+        job_pb2.SendJobsResponse.FromString,
+    )(iter([job_pb2.SendJobsRequest(sends=sends)])).read()
+    assert [at for at, one in enumerate(response.outcomes) if one.HasField("error")] == [7]
+    assert (len(await stored(api)), api.core.machine.applied_index - before < 10) == (39, True)
+
+
+async def test_a_repeat_of_several_commands_undoes_nothing_and_gets_the_same_results(api: Api) -> None:
+    await change(api, *(save(str(at)) for at in range(400)))
+    edits, before = (
+        [*(save(str(at), payload=b"new") for at in range(399)), remove("399")],
+        api.core.machine.applied_index,
+    )
+    first = await change(api, *edits, request_id="r")
+    assert api.core.machine.applied_index > before + 1
+    await change(api, remove("0"), save("398", payload=b"newer"), save("399"))
+    again = await change(api, *edits, request_id="r")
+    assert [(one.existed, one.removed) for one in again] == [(one.existed, one.removed) for one in first]
+    now = await stored(api)
+    assert (now.get("0"), now["1"], now["398"], now["399"]) == (None, b"new", b"newer", b"")
+    async with refused() as error:
+        await change(api, save("0"), request_id="r")
+    assert error.reason == "IDEMPOTENCY_CONFLICT"
+
+
+async def test_a_list_continues_after_its_token_with_long_names(api: Api) -> None:
+    wanted = ["é" * 150 + str(at) for at in range(3)]
+    await change(api, *map(save, [*wanted, "é" * 149 + "x"]))
+    found, request = [], job_pb2.ListSchedulesRequest(handler="h", prefix="é" * 150, page_size=1)
+    while not found or request.page_token:
+        page = await api.jobs.ListSchedules(request)
+        found, request.page_token = found + [job.name for job in page.jobs], page.next_page_token
+    assert sorted(found) == [f"h@{name}" for name in wanted]
+    async with refused() as error:
+        await stored(api, page_token="no token")
+    assert error.field == "page_token"
+
+
+@pytest.mark.parametrize(("is_dropped", "state"), [(True, ExecutionState.CANCELLED), (False, ExecutionState.LEASED)])
+async def test_a_removal_stops_a_lease_unless_it_has_started(
+    api: Api, sdk: Client, is_dropped: bool, state: Any
+) -> None:
+    await change(api, save())
+    api.core.now_ms += 3_600_000
+    api.core.fire()
+    (execution,) = api.core.lease(api.core.open_session()).executions
+    api.core.worker_response = is_dropped
+    await change(api, remove())
+    found = await sdk.get_execution(execution, linearizable=True)
+    assert (found.state, found.cancel_requested) == (state, False)
+
+
+async def test_full_disks_refuse_only_new_schedules(api: Api) -> None:
+    await change(api, save(), save("b"), request_id="r")
+    api.core.takes_work = False
+    await change(api, save(), save("b"), request_id="r")
+    async with refused() as error:
+        await change(api, save(payload=b"new"), remove("b"), save("c"))
+    assert (error.reason, await stored(api)) == ("DISKS_NEARLY_FULL", {"a": b"new"})
+
+
+async def test_a_refresh_undoes_no_change_that_overtakes_it(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    await change(api, *(save(name) | {"task_version": "1"} for name in "abc"))
+    plan, loop = refreshing.plan_page, asyncio.get_running_loop()
+
+    def overtaken(*arguments: Any) -> Any:
+        edits = plan(*arguments)
+        own = save("a", priority=5) | {"task_version": "1", "own_settings": ["priority"]}
+        asyncio.run_coroutine_threadsafe(change(api, own, remove("b")), loop).result()
+        return edits
+
+    monkeypatch.setattr(refreshing, "plan_page", overtaken)
+    task = {"job": {"handler": "h", "priority": 2}, "version": "2"}
+    assert (await api.jobs.RefreshSchedules(job_pb2.RefreshSchedulesRequest(task=task))).changed == 1
+    page = await api.jobs.ListSchedules(job_pb2.ListSchedulesRequest(handler="h"))
+    assert {job.name: job.priority for job in page.jobs} == {"h@a": 5, "h@c": 2}
+
+
+async def test_the_changes_of_users_push_no_operators_action_out_of_the_audit_trail(api: Api, sdk: Client) -> None:
+    await sdk.put_limit(LimitScope.QUEUE, "mail", concurrency=1)
+    for payload in range(5):
+        await change(api, save(payload=bytes(payload)))
+    assert [one.action async for one in sdk.audit("h@a", linearizable=True)] == [*["job.update"] * 4, "job.create"]
+    api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100, audit_records=2)))
+    assert [one.action async for one in sdk.audit(linearizable=True)] == ["job.update", "job.update", "limit.put"]
+
+
+async def test_the_schedules_and_requests_of_0_6_carry_over(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
+        jobs = [await as_in_0_6(api, name, b"1", request_id="early") for name in "ab"]
+        await as_in_0_6(api, "c", None, request_id="nothing", remember_request=True)
+        raise_level(api)
+        results = await change(api, save("a", payload=b"2"), save("c"), save("d"))
+        assert [[results[0].job_id], await as_in_0_6(api, "b", b"2")] == jobs
+        await as_in_0_6(api, "a", b"1", request_id="early")
+        await as_in_0_6(api, "c", None, request_id="nothing", remember_request=True)
+        assert await stored(api) == {"a": b"2", "b": b"2", "c": b"", "d": b""}
+        await as_in_0_6(api, "e", None, request_id="unknown name")
+        await change(api, save("e"), save("f"))
+        await as_in_0_6(api, "e", None, request_id="unknown name")
+        for name in "abdf":
+            assert await as_in_0_6(api, name, None)
+        assert await stored(api) == {"c": b"", "e": b""}
+
+
+async def test_below_level_7_the_sdk_makes_the_calls_of_0_6(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
+        task = Worker([api.address]).task(name="h")(lambda: None)
+        first = task.using(request_id="first").recurring("a", cron="@hourly")
+        next_run = await first.aschedule()
+        assert next_run
+        assert [one.next_run_time async for one in task.aschedules()] == [next_run]
+        zoned = task.recurring("b", every=86_400, time_zone="UTC", start=next_run)
+        for needs_level in (task.apause("a"), task.recurring("b", run_at=next_run).aschedule(), zoned.aschedule()):
+            with pytest.raises(NodeTooOld):
+                await needs_level
+        async with refused() as error:
+            await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=zoned.prepare().change.save))
+        assert error.reason == "NODE_TOO_OLD"
+        assert [await task.aunschedule("a") for _ in range(2)] == [True, False]
+        raise_level(api)
+        await first.aschedule()
+        assert await stored(api) == {}
