@@ -610,7 +610,8 @@ const (
 	JobState_JOB_STATE_SUCCEEDED   JobState = 3
 	JobState_JOB_STATE_DEAD_LETTER JobState = 4
 	JobState_JOB_STATE_CANCELLED   JobState = 5
-	// A recurring job whose schedule has ended, or that has run max_runs times.
+	// A recurring job whose schedule has ended, or that has run max_runs times. Also a named schedule with `run_at`, once
+	// that time has passed and no execution of it is kept.
 	JobState_JOB_STATE_COMPLETED JobState = 7
 	// The job does not fire until it is resumed.
 	JobState_JOB_STATE_PAUSED JobState = 6
@@ -1683,7 +1684,8 @@ type Cron struct {
 	// Five fields, or six with seconds first. Names, L, W, #, H, @hourly…@yearly and @every are supported. An H is
 	// replaced by a number that is hashed from the job's name, or from its handler if it has no name; responses show the
 	// number. `@every 1h30m` must be the only expression, and turns the schedule into an interval; responses show the
-	// interval.
+	// interval. With a time zone, `@every 14d` stays a cron schedule, which keeps the local time of `start` through clock
+	// changes. That needs whole days, a start, and cluster level 7.
 	Expression string `protobuf:"bytes,1,opt,name=expression,proto3" json:"expression,omitempty"`
 	// An IANA time zone; "UTC" when empty.
 	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
@@ -2681,9 +2683,11 @@ type Send struct {
 	Traceparent string `protobuf:"bytes,2,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Tracestate  string `protobuf:"bytes,3,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
 	// If true, the job in the response has only its id, which is faster.
-	IdOnly        bool `protobuf:"varint,4,opt,name=id_only,json=idOnly,proto3" json:"id_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IdOnly bool `protobuf:"varint,4,opt,name=id_only,json=idOnly,proto3" json:"id_only,omitempty"`
+	// A ChangeSchedules call, in place of `request`. Since 0.7.0.
+	ChangeSchedules *ChangeSchedulesRequest `protobuf:"bytes,5,opt,name=change_schedules,json=changeSchedules,proto3" json:"change_schedules,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Send) Reset() {
@@ -2744,6 +2748,13 @@ func (x *Send) GetIdOnly() bool {
 	return false
 }
 
+func (x *Send) GetChangeSchedules() *ChangeSchedulesRequest {
+	if x != nil {
+		return x.ChangeSchedules
+	}
+	return nil
+}
+
 type SendJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One for each send, in the same order.
@@ -2795,6 +2806,7 @@ type CreateOutcome struct {
 	//
 	//	*CreateOutcome_Created
 	//	*CreateOutcome_Error
+	//	*CreateOutcome_ChangedSchedules
 	Outcome       isCreateOutcome_Outcome `protobuf_oneof:"outcome"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2855,6 +2867,15 @@ func (x *CreateOutcome) GetError() *CreateError {
 	return nil
 }
 
+func (x *CreateOutcome) GetChangedSchedules() *ChangeSchedulesResponse {
+	if x != nil {
+		if x, ok := x.Outcome.(*CreateOutcome_ChangedSchedules); ok {
+			return x.ChangedSchedules
+		}
+	}
+	return nil
+}
+
 type isCreateOutcome_Outcome interface {
 	isCreateOutcome_Outcome()
 }
@@ -2867,9 +2888,16 @@ type CreateOutcome_Error struct {
 	Error *CreateError `protobuf:"bytes,2,opt,name=error,proto3,oneof"`
 }
 
+type CreateOutcome_ChangedSchedules struct {
+	// Only for Send.change_schedules.
+	ChangedSchedules *ChangeSchedulesResponse `protobuf:"bytes,3,opt,name=changed_schedules,json=changedSchedules,proto3,oneof"`
+}
+
 func (*CreateOutcome_Created) isCreateOutcome_Outcome() {}
 
 func (*CreateOutcome_Error) isCreateOutcome_Outcome() {}
+
+func (*CreateOutcome_ChangedSchedules) isCreateOutcome_Outcome() {}
 
 // The error that CreateJob would have returned: google.rpc.Status, field by field.
 type CreateError struct {
@@ -4895,6 +4923,879 @@ func (x *DeleteJobResponse) GetIndex() uint64 {
 	return 0
 }
 
+// A change of a named schedule: a job with the name "HANDLER@NAME", which an application saves and removes by name.
+type ScheduleChange struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Handler string                 `protobuf:"bytes,1,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Identifies the schedule among those of the handler, such as "user-7/reminder-2".
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Without an action, the change only sets `paused`.
+	//
+	// Types that are valid to be assigned to Action:
+	//
+	//	*ScheduleChange_Save
+	//	*ScheduleChange_Remove
+	//	*ScheduleChange_RemoveAll
+	Action isScheduleChange_Action `protobuf_oneof:"action"`
+	// When unset, a new schedule is active, and an existing one stays as it is. A resumed schedule begins with its next
+	// tick, unless it was saved with the `catch_up` policy LATEST or ALL.
+	Paused *bool `protobuf:"varint,6,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	// For `save`, if the job has settings from a task: TaskSettings.version, and the settings that the schedule has set
+	// for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.
+	TaskVersion string   `protobuf:"bytes,7,opt,name=task_version,json=taskVersion,proto3" json:"task_version,omitempty"`
+	OwnSettings []string `protobuf:"bytes,8,rep,name=own_settings,json=ownSettings,proto3" json:"own_settings,omitempty"`
+	// For `save`: how long the change has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.
+	Age *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
+	// For `remove_all`: ScheduleResult.next_page_token.
+	PageToken     string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleChange) Reset() {
+	*x = ScheduleChange{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleChange) ProtoMessage() {}
+
+func (x *ScheduleChange) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleChange.ProtoReflect.Descriptor instead.
+func (*ScheduleChange) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *ScheduleChange) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ScheduleChange) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ScheduleChange) GetAction() isScheduleChange_Action {
+	if x != nil {
+		return x.Action
+	}
+	return nil
+}
+
+func (x *ScheduleChange) GetSave() *Job {
+	if x != nil {
+		if x, ok := x.Action.(*ScheduleChange_Save); ok {
+			return x.Save
+		}
+	}
+	return nil
+}
+
+func (x *ScheduleChange) GetRemove() bool {
+	if x != nil {
+		if x, ok := x.Action.(*ScheduleChange_Remove); ok {
+			return x.Remove
+		}
+	}
+	return false
+}
+
+func (x *ScheduleChange) GetRemoveAll() bool {
+	if x != nil {
+		if x, ok := x.Action.(*ScheduleChange_RemoveAll); ok {
+			return x.RemoveAll
+		}
+	}
+	return false
+}
+
+func (x *ScheduleChange) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *ScheduleChange) GetTaskVersion() string {
+	if x != nil {
+		return x.TaskVersion
+	}
+	return ""
+}
+
+func (x *ScheduleChange) GetOwnSettings() []string {
+	if x != nil {
+		return x.OwnSettings
+	}
+	return nil
+}
+
+func (x *ScheduleChange) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
+func (x *ScheduleChange) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type isScheduleChange_Action interface {
+	isScheduleChange_Action()
+}
+
+type ScheduleChange_Save struct {
+	// Creates the schedule, or makes it equal to this job. The job needs `cron`, `interval` or `run_at`, and has no key.
+	// Its namespace, handler and name may be left unset. A `run_at` in the past means now, unless the schedule has run
+	// before.
+	Save *Job `protobuf:"bytes,3,opt,name=save,proto3,oneof"`
+}
+
+type ScheduleChange_Remove struct {
+	// Removes the schedule, and discards its dead letters. Only a running attempt, or a flow that has begun, continues.
+	Remove bool `protobuf:"varint,4,opt,name=remove,proto3,oneof"`
+}
+
+type ScheduleChange_RemoveAll struct {
+	// Removes every schedule whose name begins with `name`, which must end in "/". It must be the request's only change.
+	RemoveAll bool `protobuf:"varint,5,opt,name=remove_all,json=removeAll,proto3,oneof"`
+}
+
+func (*ScheduleChange_Save) isScheduleChange_Action() {}
+
+func (*ScheduleChange_Remove) isScheduleChange_Action() {}
+
+func (*ScheduleChange_RemoveAll) isScheduleChange_Action() {}
+
+type ChangeSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// 1–10,000.
+	Changes []*ScheduleChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// An idempotency key, scoped to the first change's schedule and page. A repeated request changes nothing, whatever
+	// has happened since, and gets the same values of `existed` and `removed`.
+	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSchedulesRequest) Reset() {
+	*x = ChangeSchedulesRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSchedulesRequest) ProtoMessage() {}
+
+func (x *ChangeSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*ChangeSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *ChangeSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ChangeSchedulesRequest) GetChanges() []*ScheduleChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *ChangeSchedulesRequest) GetRequestId() string {
+	if x != nil && x.RequestId != nil {
+		return *x.RequestId
+	}
+	return ""
+}
+
+type ChangeSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each change, in the same order.
+	Results       []*ScheduleResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Index         uint64            `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSchedulesResponse) Reset() {
+	*x = ChangeSchedulesResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSchedulesResponse) ProtoMessage() {}
+
+func (x *ChangeSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*ChangeSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *ChangeSchedulesResponse) GetResults() []*ScheduleResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *ChangeSchedulesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type ScheduleResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the schedule existed before the change.
+	Existed bool `protobuf:"varint,1,opt,name=existed,proto3" json:"existed,omitempty"`
+	// The schedule's job after the change; 0 if there is none.
+	JobId uint64 `protobuf:"varint,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// As in Job.
+	NextRunTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=next_run_time,json=nextRunTime,proto3" json:"next_run_time,omitempty"`
+	// The number of schedules that the change has removed.
+	Removed uint32 `protobuf:"varint,4,opt,name=removed,proto3" json:"removed,omitempty"`
+	// Set if `remove_all` is unfinished. Repeat the change with this token.
+	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleResult) Reset() {
+	*x = ScheduleResult{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleResult) ProtoMessage() {}
+
+func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
+func (*ScheduleResult) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ScheduleResult) GetExisted() bool {
+	if x != nil {
+		return x.Existed
+	}
+	return false
+}
+
+func (x *ScheduleResult) GetJobId() uint64 {
+	if x != nil {
+		return x.JobId
+	}
+	return 0
+}
+
+func (x *ScheduleResult) GetNextRunTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NextRunTime
+	}
+	return nil
+}
+
+func (x *ScheduleResult) GetRemoved() uint32 {
+	if x != nil {
+		return x.Removed
+	}
+	return 0
+}
+
+func (x *ScheduleResult) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+type ListSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Handler   string `protobuf:"bytes,2,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Only the schedules whose names begin with this text.
+	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// 1–1,000; 100 when 0.
+	PageSize      uint32       `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken     string       `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSchedulesRequest) Reset() {
+	*x = ListSchedulesRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSchedulesRequest) ProtoMessage() {}
+
+func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *ListSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListSchedulesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type ListSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The jobs of the schedules, including finished ones, but no removed ones. Each has the name "HANDLER@NAME".
+	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSchedulesResponse) Reset() {
+	*x = ListSchedulesResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSchedulesResponse) ProtoMessage() {}
+
+func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*ListSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ListSchedulesResponse) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ListSchedulesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListSchedulesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+// The settings that a task gives to its named schedules.
+type TaskSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The handler, and the settings that apply to any kind of job, such as the queue and the retry policy.
+	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// Any text of up to 64 characters that changes whenever those settings do, such as their hash.
+	Version       string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskSettings) Reset() {
+	*x = TaskSettings{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskSettings) ProtoMessage() {}
+
+func (x *TaskSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskSettings.ProtoReflect.Descriptor instead.
+func (*TaskSettings) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *TaskSettings) GetJob() *Job {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *TaskSettings) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+type RefreshSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string        `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Task      *TaskSettings `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
+	// A schedule that was saved without a `task_version` does not record its own settings. It gets only these.
+	Settings      []string `protobuf:"bytes,3,rep,name=settings,proto3" json:"settings,omitempty"`
+	PageToken     string   `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefreshSchedulesRequest) Reset() {
+	*x = RefreshSchedulesRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefreshSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefreshSchedulesRequest) ProtoMessage() {}
+
+func (x *RefreshSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefreshSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*RefreshSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *RefreshSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RefreshSchedulesRequest) GetTask() *TaskSettings {
+	if x != nil {
+		return x.Task
+	}
+	return nil
+}
+
+func (x *RefreshSchedulesRequest) GetSettings() []string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *RefreshSchedulesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type RefreshSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of this page's schedules that have changed.
+	Changed uint32 `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// The schedules that stay as they are, because their own settings conflict with the task's: the reason by name.
+	Conflicts map[string]string `protobuf:"bytes,2,rep,name=conflicts,proto3" json:"conflicts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefreshSchedulesResponse) Reset() {
+	*x = RefreshSchedulesResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefreshSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefreshSchedulesResponse) ProtoMessage() {}
+
+func (x *RefreshSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefreshSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*RefreshSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *RefreshSchedulesResponse) GetChanged() uint32 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+func (x *RefreshSchedulesResponse) GetConflicts() map[string]string {
+	if x != nil {
+		return x.Conflicts
+	}
+	return nil
+}
+
+func (x *RefreshSchedulesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *RefreshSchedulesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type CheckSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace     string          `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Tasks         []*TaskSettings `protobuf:"bytes,2,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSchedulesRequest) Reset() {
+	*x = CheckSchedulesRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSchedulesRequest) ProtoMessage() {}
+
+func (x *CheckSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*CheckSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *CheckSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CheckSchedulesRequest) GetTasks() []*TaskSettings {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+type CheckSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the tasks that need attention.
+	Needs         []*ScheduleNeeds `protobuf:"bytes,1,rep,name=needs,proto3" json:"needs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSchedulesResponse) Reset() {
+	*x = CheckSchedulesResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSchedulesResponse) ProtoMessage() {}
+
+func (x *CheckSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*CheckSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *CheckSchedulesResponse) GetNeeds() []*ScheduleNeeds {
+	if x != nil {
+		return x.Needs
+	}
+	return nil
+}
+
+// What the named schedules of one task need. Those without a `task_version` are judged by a sample.
+type ScheduleNeeds struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Handler string                 `protobuf:"bytes,1,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Whether some have other settings than the task has now.
+	Refresh bool `protobuf:"varint,2,opt,name=refresh,proto3" json:"refresh,omitempty"`
+	// The queues other than the task's that are used by those schedules, or that no worker serves.
+	Queues        []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleNeeds) Reset() {
+	*x = ScheduleNeeds{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleNeeds) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleNeeds) ProtoMessage() {}
+
+func (x *ScheduleNeeds) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleNeeds.ProtoReflect.Descriptor instead.
+func (*ScheduleNeeds) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *ScheduleNeeds) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ScheduleNeeds) GetRefresh() bool {
+	if x != nil {
+		return x.Refresh
+	}
+	return false
+}
+
+func (x *ScheduleNeeds) GetQueues() []string {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
 var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
@@ -5077,19 +5978,21 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x0fSendJobsRequest\x12(\n" +
 	"\x05sends\x18\x01 \x03(\v2\x12.raftsched.v1.SendR\x05sends\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\x9b\x01\n" +
+	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\xec\x01\n" +
 	"\x04Send\x128\n" +
 	"\arequest\x18\x01 \x01(\v2\x1e.raftsched.v1.CreateJobRequestR\arequest\x12 \n" +
 	"\vtraceparent\x18\x02 \x01(\tR\vtraceparent\x12\x1e\n" +
 	"\n" +
 	"tracestate\x18\x03 \x01(\tR\n" +
 	"tracestate\x12\x17\n" +
-	"\aid_only\x18\x04 \x01(\bR\x06idOnly\"K\n" +
+	"\aid_only\x18\x04 \x01(\bR\x06idOnly\x12O\n" +
+	"\x10change_schedules\x18\x05 \x01(\v2$.raftsched.v1.ChangeSchedulesRequestR\x0fchangeSchedules\"K\n" +
 	"\x10SendJobsResponse\x127\n" +
-	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.CreateOutcomeR\boutcomes\"\x8a\x01\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.CreateOutcomeR\boutcomes\"\xe0\x01\n" +
 	"\rCreateOutcome\x12;\n" +
 	"\acreated\x18\x01 \x01(\v2\x1f.raftsched.v1.CreateJobResponseH\x00R\acreated\x121\n" +
-	"\x05error\x18\x02 \x01(\v2\x19.raftsched.v1.CreateErrorH\x00R\x05errorB\t\n" +
+	"\x05error\x18\x02 \x01(\v2\x19.raftsched.v1.CreateErrorH\x00R\x05error\x12T\n" +
+	"\x11changed_schedules\x18\x03 \x01(\v2%.raftsched.v1.ChangeSchedulesResponseH\x00R\x10changedSchedulesB\t\n" +
 	"\aoutcome\"k\n" +
 	"\vCreateError\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x18\n" +
@@ -5257,7 +6160,76 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12\x14\n" +
 	"\x05count\x18\x06 \x01(\rR\x05count\")\n" +
 	"\x11DeleteJobResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index*T\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\xe6\x02\n" +
+	"\x0eScheduleChange\x12\x18\n" +
+	"\ahandler\x18\x01 \x01(\tR\ahandler\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
+	"\x04save\x18\x03 \x01(\v2\x11.raftsched.v1.JobH\x00R\x04save\x12\x18\n" +
+	"\x06remove\x18\x04 \x01(\bH\x00R\x06remove\x12\x1f\n" +
+	"\n" +
+	"remove_all\x18\x05 \x01(\bH\x00R\tremoveAll\x12\x1b\n" +
+	"\x06paused\x18\x06 \x01(\bH\x01R\x06paused\x88\x01\x01\x12!\n" +
+	"\ftask_version\x18\a \x01(\tR\vtaskVersion\x12!\n" +
+	"\fown_settings\x18\b \x03(\tR\vownSettings\x12+\n" +
+	"\x03age\x18\t \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\n" +
+	" \x01(\tR\tpageTokenB\b\n" +
+	"\x06actionB\t\n" +
+	"\a_paused\"\xa1\x01\n" +
+	"\x16ChangeSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x126\n" +
+	"\achanges\x18\x02 \x03(\v2\x1c.raftsched.v1.ScheduleChangeR\achanges\x12\"\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"\v_request_id\"g\n" +
+	"\x17ChangeSchedulesResponse\x126\n" +
+	"\aresults\x18\x01 \x03(\v2\x1c.raftsched.v1.ScheduleResultR\aresults\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xc3\x01\n" +
+	"\x0eScheduleResult\x12\x18\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\x12\x15\n" +
+	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12>\n" +
+	"\rnext_run_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vnextRunTime\x12\x18\n" +
+	"\aremoved\x18\x04 \x01(\rR\aremoved\x12&\n" +
+	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\"\xd1\x01\n" +
+	"\x14ListSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x16\n" +
+	"\x06prefix\x18\x03 \x01(\tR\x06prefix\x12\x1b\n" +
+	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12-\n" +
+	"\x04read\x18\x06 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"|\n" +
+	"\x15ListSchedulesResponse\x12%\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"M\n" +
+	"\fTaskSettings\x12#\n" +
+	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\xa2\x01\n" +
+	"\x17RefreshSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12.\n" +
+	"\x04task\x18\x02 \x01(\v2\x1a.raftsched.v1.TaskSettingsR\x04task\x12\x1a\n" +
+	"\bsettings\x18\x03 \x03(\tR\bsettings\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\x85\x02\n" +
+	"\x18RefreshSchedulesResponse\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\rR\achanged\x12S\n" +
+	"\tconflicts\x18\x02 \x03(\v25.raftsched.v1.RefreshSchedulesResponse.ConflictsEntryR\tconflicts\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\x1a<\n" +
+	"\x0eConflictsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
+	"\x15CheckSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x120\n" +
+	"\x05tasks\x18\x02 \x03(\v2\x1a.raftsched.v1.TaskSettingsR\x05tasks\"K\n" +
+	"\x16CheckSchedulesResponse\x121\n" +
+	"\x05needs\x18\x01 \x03(\v2\x1b.raftsched.v1.ScheduleNeedsR\x05needs\"[\n" +
+	"\rScheduleNeeds\x12\x18\n" +
+	"\ahandler\x18\x01 \x01(\tR\ahandler\x12\x18\n" +
+	"\arefresh\x18\x02 \x01(\bR\arefresh\x12\x16\n" +
+	"\x06queues\x18\x03 \x03(\tR\x06queues*T\n" +
 	"\tIfWaiting\x12\x1a\n" +
 	"\x16IF_WAITING_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12IF_WAITING_REPLACE\x10\x01\x12\x13\n" +
@@ -5348,7 +6320,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x1dSCHEDULE_MARK_KIND_FOLD_TWICE\x10\x05\x12%\n" +
 	"!SCHEDULE_MARK_KIND_CALENDAR_MOVED\x10\x06\x12(\n" +
 	"$SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED\x10\a\x12\x1f\n" +
-	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\xe4\t\n" +
+	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\xde\f\n" +
 	"\n" +
 	"JobService\x12L\n" +
 	"\tCreateJob\x12\x1e.raftsched.v1.CreateJobRequest\x1a\x1f.raftsched.v1.CreateJobResponse\x12^\n" +
@@ -5366,7 +6338,11 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"TriggerJob\x12\x1f.raftsched.v1.TriggerJobRequest\x1a .raftsched.v1.TriggerJobResponse\x12X\n" +
 	"\rRescheduleJob\x12\".raftsched.v1.RescheduleJobRequest\x1a#.raftsched.v1.RescheduleJobResponse\x12L\n" +
 	"\tDeleteJob\x12\x1e.raftsched.v1.DeleteJobRequest\x1a\x1f.raftsched.v1.DeleteJobResponse\x12^\n" +
-	"\x0fPreviewSchedule\x12$.raftsched.v1.PreviewScheduleRequest\x1a%.raftsched.v1.PreviewScheduleResponseB\x84\x01\n" +
+	"\x0fPreviewSchedule\x12$.raftsched.v1.PreviewScheduleRequest\x1a%.raftsched.v1.PreviewScheduleResponse\x12^\n" +
+	"\x0fChangeSchedules\x12$.raftsched.v1.ChangeSchedulesRequest\x1a%.raftsched.v1.ChangeSchedulesResponse\x12X\n" +
+	"\rListSchedules\x12\".raftsched.v1.ListSchedulesRequest\x1a#.raftsched.v1.ListSchedulesResponse\x12a\n" +
+	"\x10RefreshSchedules\x12%.raftsched.v1.RefreshSchedulesRequest\x1a&.raftsched.v1.RefreshSchedulesResponse\x12[\n" +
+	"\x0eCheckSchedules\x12#.raftsched.v1.CheckSchedulesRequest\x1a$.raftsched.v1.CheckSchedulesResponseB\x84\x01\n" +
 	"\x10com.raftsched.v1B\bJobProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
 var (
@@ -5382,130 +6358,143 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_raftsched_v1_job_proto_goTypes = []any{
-	(IfWaiting)(0),                  // 0: raftsched.v1.IfWaiting
-	(IfRunning)(0),                  // 1: raftsched.v1.IfRunning
-	(JitterMode)(0),                 // 2: raftsched.v1.JitterMode
-	(GapPolicy)(0),                  // 3: raftsched.v1.GapPolicy
-	(FoldPolicy)(0),                 // 4: raftsched.v1.FoldPolicy
-	(CalendarRule)(0),               // 5: raftsched.v1.CalendarRule
-	(DependencyRule)(0),             // 6: raftsched.v1.DependencyRule
-	(Backoff)(0),                    // 7: raftsched.v1.Backoff
-	(OverlapPolicy)(0),              // 8: raftsched.v1.OverlapPolicy
-	(CatchUpPolicy)(0),              // 9: raftsched.v1.CatchUpPolicy
-	(JobState)(0),                   // 10: raftsched.v1.JobState
-	(RunOutcome)(0),                 // 11: raftsched.v1.RunOutcome
-	(JobOrder)(0),                   // 12: raftsched.v1.JobOrder
-	(ScheduleMarkKind)(0),           // 13: raftsched.v1.ScheduleMarkKind
-	(*Job)(nil),                     // 14: raftsched.v1.Job
-	(*Parent)(nil),                  // 15: raftsched.v1.Parent
-	(*ChildCounts)(nil),             // 16: raftsched.v1.ChildCounts
-	(*Cron)(nil),                    // 17: raftsched.v1.Cron
-	(*CalendarUse)(nil),             // 18: raftsched.v1.CalendarUse
-	(*Interval)(nil),                // 19: raftsched.v1.Interval
-	(*Dependencies)(nil),            // 20: raftsched.v1.Dependencies
-	(*RetryPolicy)(nil),             // 21: raftsched.v1.RetryPolicy
-	(*Retention)(nil),               // 22: raftsched.v1.Retention
-	(*Run)(nil),                     // 23: raftsched.v1.Run
-	(*CreateJobRequest)(nil),        // 24: raftsched.v1.CreateJobRequest
-	(*CreateJobResponse)(nil),       // 25: raftsched.v1.CreateJobResponse
-	(*BatchCreateJobsRequest)(nil),  // 26: raftsched.v1.BatchCreateJobsRequest
-	(*BatchCreateJobsResponse)(nil), // 27: raftsched.v1.BatchCreateJobsResponse
-	(*BulkCreateJobsRequest)(nil),   // 28: raftsched.v1.BulkCreateJobsRequest
-	(*BulkCreateJobsResponse)(nil),  // 29: raftsched.v1.BulkCreateJobsResponse
-	(*SendJobsRequest)(nil),         // 30: raftsched.v1.SendJobsRequest
-	(*Send)(nil),                    // 31: raftsched.v1.Send
-	(*SendJobsResponse)(nil),        // 32: raftsched.v1.SendJobsResponse
-	(*CreateOutcome)(nil),           // 33: raftsched.v1.CreateOutcome
-	(*CreateError)(nil),             // 34: raftsched.v1.CreateError
-	(*ReadOptions)(nil),             // 35: raftsched.v1.ReadOptions
-	(*GetJobRequest)(nil),           // 36: raftsched.v1.GetJobRequest
-	(*CreateRequestId)(nil),         // 37: raftsched.v1.CreateRequestId
-	(*JobName)(nil),                 // 38: raftsched.v1.JobName
-	(*GetJobResponse)(nil),          // 39: raftsched.v1.GetJobResponse
-	(*ListJobsRequest)(nil),         // 40: raftsched.v1.ListJobsRequest
-	(*SearchProgress)(nil),          // 41: raftsched.v1.SearchProgress
-	(*JobFilter)(nil),               // 42: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),        // 43: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),        // 44: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),       // 45: raftsched.v1.CancelJobResponse
-	(*CancelJobsByKeyRequest)(nil),  // 46: raftsched.v1.CancelJobsByKeyRequest
-	(*CancelJobsByKeyResponse)(nil), // 47: raftsched.v1.CancelJobsByKeyResponse
-	(*UpdateJobRequest)(nil),        // 48: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),       // 49: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),         // 50: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 51: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 52: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 53: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),       // 54: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 55: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),    // 56: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),   // 57: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),        // 58: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),  // 59: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil), // 60: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),            // 61: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),       // 62: raftsched.v1.DeleteJobResponse
-	nil,                             // 63: raftsched.v1.Job.LabelsEntry
-	nil,                             // 64: raftsched.v1.JobFilter.LabelsEntry
-	nil,                             // 65: raftsched.v1.JobFilter.ArgumentsEntry
-	(*timestamppb.Timestamp)(nil),   // 66: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 67: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 68: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 69: google.protobuf.FieldMask
+	(IfWaiting)(0),                   // 0: raftsched.v1.IfWaiting
+	(IfRunning)(0),                   // 1: raftsched.v1.IfRunning
+	(JitterMode)(0),                  // 2: raftsched.v1.JitterMode
+	(GapPolicy)(0),                   // 3: raftsched.v1.GapPolicy
+	(FoldPolicy)(0),                  // 4: raftsched.v1.FoldPolicy
+	(CalendarRule)(0),                // 5: raftsched.v1.CalendarRule
+	(DependencyRule)(0),              // 6: raftsched.v1.DependencyRule
+	(Backoff)(0),                     // 7: raftsched.v1.Backoff
+	(OverlapPolicy)(0),               // 8: raftsched.v1.OverlapPolicy
+	(CatchUpPolicy)(0),               // 9: raftsched.v1.CatchUpPolicy
+	(JobState)(0),                    // 10: raftsched.v1.JobState
+	(RunOutcome)(0),                  // 11: raftsched.v1.RunOutcome
+	(JobOrder)(0),                    // 12: raftsched.v1.JobOrder
+	(ScheduleMarkKind)(0),            // 13: raftsched.v1.ScheduleMarkKind
+	(*Job)(nil),                      // 14: raftsched.v1.Job
+	(*Parent)(nil),                   // 15: raftsched.v1.Parent
+	(*ChildCounts)(nil),              // 16: raftsched.v1.ChildCounts
+	(*Cron)(nil),                     // 17: raftsched.v1.Cron
+	(*CalendarUse)(nil),              // 18: raftsched.v1.CalendarUse
+	(*Interval)(nil),                 // 19: raftsched.v1.Interval
+	(*Dependencies)(nil),             // 20: raftsched.v1.Dependencies
+	(*RetryPolicy)(nil),              // 21: raftsched.v1.RetryPolicy
+	(*Retention)(nil),                // 22: raftsched.v1.Retention
+	(*Run)(nil),                      // 23: raftsched.v1.Run
+	(*CreateJobRequest)(nil),         // 24: raftsched.v1.CreateJobRequest
+	(*CreateJobResponse)(nil),        // 25: raftsched.v1.CreateJobResponse
+	(*BatchCreateJobsRequest)(nil),   // 26: raftsched.v1.BatchCreateJobsRequest
+	(*BatchCreateJobsResponse)(nil),  // 27: raftsched.v1.BatchCreateJobsResponse
+	(*BulkCreateJobsRequest)(nil),    // 28: raftsched.v1.BulkCreateJobsRequest
+	(*BulkCreateJobsResponse)(nil),   // 29: raftsched.v1.BulkCreateJobsResponse
+	(*SendJobsRequest)(nil),          // 30: raftsched.v1.SendJobsRequest
+	(*Send)(nil),                     // 31: raftsched.v1.Send
+	(*SendJobsResponse)(nil),         // 32: raftsched.v1.SendJobsResponse
+	(*CreateOutcome)(nil),            // 33: raftsched.v1.CreateOutcome
+	(*CreateError)(nil),              // 34: raftsched.v1.CreateError
+	(*ReadOptions)(nil),              // 35: raftsched.v1.ReadOptions
+	(*GetJobRequest)(nil),            // 36: raftsched.v1.GetJobRequest
+	(*CreateRequestId)(nil),          // 37: raftsched.v1.CreateRequestId
+	(*JobName)(nil),                  // 38: raftsched.v1.JobName
+	(*GetJobResponse)(nil),           // 39: raftsched.v1.GetJobResponse
+	(*ListJobsRequest)(nil),          // 40: raftsched.v1.ListJobsRequest
+	(*SearchProgress)(nil),           // 41: raftsched.v1.SearchProgress
+	(*JobFilter)(nil),                // 42: raftsched.v1.JobFilter
+	(*ListJobsResponse)(nil),         // 43: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),         // 44: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),        // 45: raftsched.v1.CancelJobResponse
+	(*CancelJobsByKeyRequest)(nil),   // 46: raftsched.v1.CancelJobsByKeyRequest
+	(*CancelJobsByKeyResponse)(nil),  // 47: raftsched.v1.CancelJobsByKeyResponse
+	(*UpdateJobRequest)(nil),         // 48: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),        // 49: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),          // 50: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),         // 51: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),         // 52: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),        // 53: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),        // 54: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),       // 55: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),     // 56: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),    // 57: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),         // 58: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),   // 59: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil),  // 60: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),             // 61: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),        // 62: raftsched.v1.DeleteJobResponse
+	(*ScheduleChange)(nil),           // 63: raftsched.v1.ScheduleChange
+	(*ChangeSchedulesRequest)(nil),   // 64: raftsched.v1.ChangeSchedulesRequest
+	(*ChangeSchedulesResponse)(nil),  // 65: raftsched.v1.ChangeSchedulesResponse
+	(*ScheduleResult)(nil),           // 66: raftsched.v1.ScheduleResult
+	(*ListSchedulesRequest)(nil),     // 67: raftsched.v1.ListSchedulesRequest
+	(*ListSchedulesResponse)(nil),    // 68: raftsched.v1.ListSchedulesResponse
+	(*TaskSettings)(nil),             // 69: raftsched.v1.TaskSettings
+	(*RefreshSchedulesRequest)(nil),  // 70: raftsched.v1.RefreshSchedulesRequest
+	(*RefreshSchedulesResponse)(nil), // 71: raftsched.v1.RefreshSchedulesResponse
+	(*CheckSchedulesRequest)(nil),    // 72: raftsched.v1.CheckSchedulesRequest
+	(*CheckSchedulesResponse)(nil),   // 73: raftsched.v1.CheckSchedulesResponse
+	(*ScheduleNeeds)(nil),            // 74: raftsched.v1.ScheduleNeeds
+	nil,                              // 75: raftsched.v1.Job.LabelsEntry
+	nil,                              // 76: raftsched.v1.JobFilter.LabelsEntry
+	nil,                              // 77: raftsched.v1.JobFilter.ArgumentsEntry
+	nil,                              // 78: raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	(*timestamppb.Timestamp)(nil),    // 79: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 80: google.protobuf.Duration
+	(*anypb.Any)(nil),                // 81: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),    // 82: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	63,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	66,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	75,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	79,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
 	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
 	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
 	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	67,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	67,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	80,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	80,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
 	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	67,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	67,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	80,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	80,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
 	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
 	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
 	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	67,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	67,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	80,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	80,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
 	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	66,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	66,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	66,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	66,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	79,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	79,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	79,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	79,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
 	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	67,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	67,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	80,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	80,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
 	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
 	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
 	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	67,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
-	67,  // 30: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
+	80,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	80,  // 30: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
 	3,   // 31: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
 	4,   // 32: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	66,  // 33: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	66,  // 34: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	79,  // 33: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	79,  // 34: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	18,  // 35: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
 	5,   // 36: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	67,  // 37: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	66,  // 38: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	66,  // 39: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	80,  // 37: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	79,  // 38: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	79,  // 39: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
 	6,   // 40: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	67,  // 41: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	67,  // 42: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	80,  // 41: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	80,  // 42: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
 	7,   // 43: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	67,  // 44: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	67,  // 45: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	66,  // 46: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	80,  // 44: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	80,  // 45: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	79,  // 46: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
 	11,  // 47: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	66,  // 48: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	66,  // 49: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	79,  // 48: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	79,  // 49: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
 	14,  // 50: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
 	14,  // 51: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
 	14,  // 52: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
@@ -5513,81 +6502,103 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	33,  // 54: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
 	31,  // 55: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
 	24,  // 56: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
-	33,  // 57: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	25,  // 58: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	34,  // 59: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	68,  // 60: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	38,  // 61: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	37,  // 62: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
-	35,  // 63: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 64: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	42,  // 65: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	35,  // 66: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 67: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 68: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	64,  // 69: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 70: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	65,  // 71: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
-	14,  // 72: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 73: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 74: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 75: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 76: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	69,  // 77: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 78: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 79: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 80: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 81: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 82: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 83: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 84: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	66,  // 85: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	66,  // 86: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 87: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 88: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 89: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 90: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	66,  // 91: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	66,  // 92: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 93: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 94: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	66,  // 95: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	66,  // 96: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	24,  // 97: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 98: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 99: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 100: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 101: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 102: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 103: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 104: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 105: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 106: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 107: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 108: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 109: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 110: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 111: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	25,  // 112: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 113: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 114: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 115: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 116: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 117: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 118: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 119: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 120: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 121: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 122: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 123: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 124: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 125: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 126: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	112, // [112:127] is the sub-list for method output_type
-	97,  // [97:112] is the sub-list for method input_type
-	97,  // [97:97] is the sub-list for extension type_name
-	97,  // [97:97] is the sub-list for extension extendee
-	0,   // [0:97] is the sub-list for field type_name
+	64,  // 57: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
+	33,  // 58: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 59: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	34,  // 60: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	65,  // 61: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
+	81,  // 62: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	38,  // 63: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	37,  // 64: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
+	35,  // 65: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 66: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	42,  // 67: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 68: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 69: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 70: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	76,  // 71: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 72: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	77,  // 73: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	14,  // 74: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 75: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 76: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 77: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 78: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	82,  // 79: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 80: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 81: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 82: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 83: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 84: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 85: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 86: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	79,  // 87: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	79,  // 88: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 89: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 90: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 91: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 92: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	79,  // 93: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	79,  // 94: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 95: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 96: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	79,  // 97: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	79,  // 98: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	14,  // 99: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
+	80,  // 100: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
+	63,  // 101: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
+	66,  // 102: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
+	79,  // 103: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
+	35,  // 104: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 105: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
+	14,  // 106: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
+	69,  // 107: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
+	78,  // 108: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	69,  // 109: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
+	74,  // 110: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
+	24,  // 111: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 112: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 113: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 114: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 115: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 116: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 117: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 118: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 119: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 120: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 121: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 122: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 123: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 124: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 125: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	64,  // 126: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
+	67,  // 127: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
+	70,  // 128: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
+	72,  // 129: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
+	25,  // 130: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 131: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 132: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 133: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 134: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 135: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 136: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 137: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 138: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 139: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 140: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 141: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 142: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 143: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 144: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	65,  // 145: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
+	68,  // 146: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
+	71,  // 147: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
+	73,  // 148: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
+	130, // [130:149] is the sub-list for method output_type
+	111, // [111:130] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -5607,6 +6618,7 @@ func file_raftsched_v1_job_proto_init() {
 	file_raftsched_v1_job_proto_msgTypes[19].OneofWrappers = []any{
 		(*CreateOutcome_Created)(nil),
 		(*CreateOutcome_Error)(nil),
+		(*CreateOutcome_ChangedSchedules)(nil),
 	}
 	file_raftsched_v1_job_proto_msgTypes[22].OneofWrappers = []any{
 		(*GetJobRequest_Id)(nil),
@@ -5621,13 +6633,19 @@ func file_raftsched_v1_job_proto_init() {
 	file_raftsched_v1_job_proto_msgTypes[40].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[42].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[44].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[49].OneofWrappers = []any{
+		(*ScheduleChange_Save)(nil),
+		(*ScheduleChange_Remove)(nil),
+		(*ScheduleChange_RemoveAll)(nil),
+	}
+	file_raftsched_v1_job_proto_msgTypes[50].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   52,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,21 +19,25 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	JobService_CreateJob_FullMethodName       = "/raftsched.v1.JobService/CreateJob"
-	JobService_BatchCreateJobs_FullMethodName = "/raftsched.v1.JobService/BatchCreateJobs"
-	JobService_BulkCreateJobs_FullMethodName  = "/raftsched.v1.JobService/BulkCreateJobs"
-	JobService_SendJobs_FullMethodName        = "/raftsched.v1.JobService/SendJobs"
-	JobService_GetJob_FullMethodName          = "/raftsched.v1.JobService/GetJob"
-	JobService_ListJobs_FullMethodName        = "/raftsched.v1.JobService/ListJobs"
-	JobService_CancelJob_FullMethodName       = "/raftsched.v1.JobService/CancelJob"
-	JobService_CancelJobsByKey_FullMethodName = "/raftsched.v1.JobService/CancelJobsByKey"
-	JobService_UpdateJob_FullMethodName       = "/raftsched.v1.JobService/UpdateJob"
-	JobService_PauseJob_FullMethodName        = "/raftsched.v1.JobService/PauseJob"
-	JobService_ResumeJob_FullMethodName       = "/raftsched.v1.JobService/ResumeJob"
-	JobService_TriggerJob_FullMethodName      = "/raftsched.v1.JobService/TriggerJob"
-	JobService_RescheduleJob_FullMethodName   = "/raftsched.v1.JobService/RescheduleJob"
-	JobService_DeleteJob_FullMethodName       = "/raftsched.v1.JobService/DeleteJob"
-	JobService_PreviewSchedule_FullMethodName = "/raftsched.v1.JobService/PreviewSchedule"
+	JobService_CreateJob_FullMethodName        = "/raftsched.v1.JobService/CreateJob"
+	JobService_BatchCreateJobs_FullMethodName  = "/raftsched.v1.JobService/BatchCreateJobs"
+	JobService_BulkCreateJobs_FullMethodName   = "/raftsched.v1.JobService/BulkCreateJobs"
+	JobService_SendJobs_FullMethodName         = "/raftsched.v1.JobService/SendJobs"
+	JobService_GetJob_FullMethodName           = "/raftsched.v1.JobService/GetJob"
+	JobService_ListJobs_FullMethodName         = "/raftsched.v1.JobService/ListJobs"
+	JobService_CancelJob_FullMethodName        = "/raftsched.v1.JobService/CancelJob"
+	JobService_CancelJobsByKey_FullMethodName  = "/raftsched.v1.JobService/CancelJobsByKey"
+	JobService_UpdateJob_FullMethodName        = "/raftsched.v1.JobService/UpdateJob"
+	JobService_PauseJob_FullMethodName         = "/raftsched.v1.JobService/PauseJob"
+	JobService_ResumeJob_FullMethodName        = "/raftsched.v1.JobService/ResumeJob"
+	JobService_TriggerJob_FullMethodName       = "/raftsched.v1.JobService/TriggerJob"
+	JobService_RescheduleJob_FullMethodName    = "/raftsched.v1.JobService/RescheduleJob"
+	JobService_DeleteJob_FullMethodName        = "/raftsched.v1.JobService/DeleteJob"
+	JobService_PreviewSchedule_FullMethodName  = "/raftsched.v1.JobService/PreviewSchedule"
+	JobService_ChangeSchedules_FullMethodName  = "/raftsched.v1.JobService/ChangeSchedules"
+	JobService_ListSchedules_FullMethodName    = "/raftsched.v1.JobService/ListSchedules"
+	JobService_RefreshSchedules_FullMethodName = "/raftsched.v1.JobService/RefreshSchedules"
+	JobService_CheckSchedules_FullMethodName   = "/raftsched.v1.JobService/CheckSchedules"
 )
 
 // JobServiceClient is the client API for JobService service.
@@ -73,7 +77,7 @@ type JobServiceClient interface {
 	// the old note.
 	PauseJob(ctx context.Context, in *PauseJobRequest, opts ...grpc.CallOption) (*PauseJobResponse, error)
 	// Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-	// Fails with FAILED_PRECONDITION for a job that will not run again.
+	// Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
 	ResumeJob(ctx context.Context, in *ResumeJobRequest, opts ...grpc.CallOption) (*ResumeJobResponse, error)
 	// Runs a job now, outside its schedule. The job's overlap policy applies.
 	TriggerJob(ctx context.Context, in *TriggerJobRequest, opts ...grpc.CallOption) (*TriggerJobResponse, error)
@@ -83,6 +87,16 @@ type JobServiceClient interface {
 	DeleteJob(ctx context.Context, in *DeleteJobRequest, opts ...grpc.CallOption) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(ctx context.Context, in *PreviewScheduleRequest, opts ...grpc.CallOption) (*PreviewScheduleResponse, error)
+	// Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+	// state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+	ChangeSchedules(ctx context.Context, in *ChangeSchedulesRequest, opts ...grpc.CallOption) (*ChangeSchedulesResponse, error)
+	// Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short.
+	ListSchedules(ctx context.Context, in *ListSchedulesRequest, opts ...grpc.CallOption) (*ListSchedulesResponse, error)
+	// Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+	// meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+	RefreshSchedules(ctx context.Context, in *RefreshSchedulesRequest, opts ...grpc.CallOption) (*RefreshSchedulesResponse, error)
+	// Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
+	CheckSchedules(ctx context.Context, in *CheckSchedulesRequest, opts ...grpc.CallOption) (*CheckSchedulesResponse, error)
 }
 
 type jobServiceClient struct {
@@ -246,6 +260,46 @@ func (c *jobServiceClient) PreviewSchedule(ctx context.Context, in *PreviewSched
 	return out, nil
 }
 
+func (c *jobServiceClient) ChangeSchedules(ctx context.Context, in *ChangeSchedulesRequest, opts ...grpc.CallOption) (*ChangeSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeSchedulesResponse)
+	err := c.cc.Invoke(ctx, JobService_ChangeSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) ListSchedules(ctx context.Context, in *ListSchedulesRequest, opts ...grpc.CallOption) (*ListSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSchedulesResponse)
+	err := c.cc.Invoke(ctx, JobService_ListSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) RefreshSchedules(ctx context.Context, in *RefreshSchedulesRequest, opts ...grpc.CallOption) (*RefreshSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RefreshSchedulesResponse)
+	err := c.cc.Invoke(ctx, JobService_RefreshSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) CheckSchedules(ctx context.Context, in *CheckSchedulesRequest, opts ...grpc.CallOption) (*CheckSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckSchedulesResponse)
+	err := c.cc.Invoke(ctx, JobService_CheckSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // JobServiceServer is the server API for JobService service.
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
@@ -283,7 +337,7 @@ type JobServiceServer interface {
 	// the old note.
 	PauseJob(context.Context, *PauseJobRequest) (*PauseJobResponse, error)
 	// Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
-	// Fails with FAILED_PRECONDITION for a job that will not run again.
+	// Fails with FAILED_PRECONDITION for a job that will not run again. For a named schedule, see ScheduleChange.paused.
 	ResumeJob(context.Context, *ResumeJobRequest) (*ResumeJobResponse, error)
 	// Runs a job now, outside its schedule. The job's overlap policy applies.
 	TriggerJob(context.Context, *TriggerJobRequest) (*TriggerJobResponse, error)
@@ -293,6 +347,16 @@ type JobServiceServer interface {
 	DeleteJob(context.Context, *DeleteJobRequest) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error)
+	// Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
+	// state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+	ChangeSchedules(context.Context, *ChangeSchedulesRequest) (*ChangeSchedulesResponse, error)
+	// Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short.
+	ListSchedules(context.Context, *ListSchedulesRequest) (*ListSchedulesResponse, error)
+	// Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
+	// meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+	RefreshSchedules(context.Context, *RefreshSchedulesRequest) (*RefreshSchedulesResponse, error)
+	// Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
+	CheckSchedules(context.Context, *CheckSchedulesRequest) (*CheckSchedulesResponse, error)
 	mustEmbedUnimplementedJobServiceServer()
 }
 
@@ -347,6 +411,18 @@ func (UnimplementedJobServiceServer) DeleteJob(context.Context, *DeleteJobReques
 }
 func (UnimplementedJobServiceServer) PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PreviewSchedule not implemented")
+}
+func (UnimplementedJobServiceServer) ChangeSchedules(context.Context, *ChangeSchedulesRequest) (*ChangeSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeSchedules not implemented")
+}
+func (UnimplementedJobServiceServer) ListSchedules(context.Context, *ListSchedulesRequest) (*ListSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSchedules not implemented")
+}
+func (UnimplementedJobServiceServer) RefreshSchedules(context.Context, *RefreshSchedulesRequest) (*RefreshSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RefreshSchedules not implemented")
+}
+func (UnimplementedJobServiceServer) CheckSchedules(context.Context, *CheckSchedulesRequest) (*CheckSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckSchedules not implemented")
 }
 func (UnimplementedJobServiceServer) mustEmbedUnimplementedJobServiceServer() {}
 func (UnimplementedJobServiceServer) testEmbeddedByValue()                    {}
@@ -628,6 +704,78 @@ func _JobService_PreviewSchedule_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _JobService_ChangeSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).ChangeSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_ChangeSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).ChangeSchedules(ctx, req.(*ChangeSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_ListSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).ListSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_ListSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).ListSchedules(ctx, req.(*ListSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_RefreshSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RefreshSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).RefreshSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_RefreshSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).RefreshSchedules(ctx, req.(*RefreshSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_CheckSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).CheckSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_CheckSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).CheckSchedules(ctx, req.(*CheckSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // JobService_ServiceDesc is the grpc.ServiceDesc for JobService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -690,6 +838,22 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PreviewSchedule",
 			Handler:    _JobService_PreviewSchedule_Handler,
+		},
+		{
+			MethodName: "ChangeSchedules",
+			Handler:    _JobService_ChangeSchedules_Handler,
+		},
+		{
+			MethodName: "ListSchedules",
+			Handler:    _JobService_ListSchedules_Handler,
+		},
+		{
+			MethodName: "RefreshSchedules",
+			Handler:    _JobService_RefreshSchedules_Handler,
+		},
+		{
+			MethodName: "CheckSchedules",
+			Handler:    _JobService_CheckSchedules_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
