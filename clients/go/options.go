@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -38,6 +39,15 @@ func Cron(expression, timeZone string) Option {
 func Every(interval time.Duration) Option {
 	return func(r *pb.CreateJobRequest) {
 		r.Job.Schedule = &pb.Job_Interval{Interval: &pb.Interval{Every: durationpb.New(interval)}}
+	}
+}
+
+// EveryDays runs the job at start, and then at this interval of days. It keeps the local time of start in an IANA time
+// zone, also when clocks change. It needs cluster level 7.
+func EveryDays(days int, start time.Time, timeZone string) Option {
+	return func(r *pb.CreateJobRequest) {
+		cron := &pb.Cron{Expression: fmt.Sprintf("@every %dd", days), TimeZone: timeZone, Start: timestamppb.New(start)}
+		r.Job.Schedule = &pb.Job_Cron{Cron: cron}
 	}
 }
 
