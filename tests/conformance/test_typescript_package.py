@@ -31,6 +31,10 @@ export function mistakes(client: Client, worker: Worker) {
   // @ts-expect-error
   client.sendMany(length, [{ name: 1 }]);
   // @ts-expect-error
+  client.schedule(length, "a", {}, { cron: "@daily" });
+  // @ts-expect-error
+  client.scheduleMany(length, [{ name: "a", payload: {}, cron: "@daily" }]);
+  // @ts-expect-error
   worker.handle(length, async ({ name }) => name);
 }
 export const withoutPayload = (client: Client) => client.send(task("ping"), undefined);

@@ -20,6 +20,7 @@ import { type CreateWorkflowResponse, WorkflowService } from "./gen/raftsched/v1
 import { encodePayload, type JobOptions, jobOf } from "./job-options.js";
 import { LongPolls } from "./long-polls.js";
 import { checkOptions, checkType } from "./options.js";
+import * as named from "./schedules.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
 import { type Decoder, decodeResult, type Encoded, encode } from "./values.js";
 
@@ -38,6 +39,9 @@ interface ChangeOptions extends CallOptions {
   /** Makes the call idempotent: all calls with this id take effect once, even from several processes. */
   requestId?: string;
 }
+
+/** The namespace defaults to that of the task. */
+type NameOptions = ChangeOptions & { namespace?: string };
 
 /** One job of `createMany`. */
 export interface NewJob extends JobOptions {
@@ -170,11 +174,89 @@ export class Client extends Channels {
   async cancelByKey(
     task: Task<unknown> | string,
     key: string,
-    { namespace, requestId, ...options }: ChangeOptions & { namespace?: string } = {},
+    { namespace, requestId, ...options }: NameOptions = {},
   ): Promise<bigint[]> {
-    const { handler, defaults } = typeof task === "string" ? { handler: task, defaults: undefined } : task;
-    const request = { namespace: namespace ?? defaults?.namespace, handler, key, requestId };
+    const request = { ...named.ownerOf(task, namespace), key, requestId };
     return (await this.call(JobService.method.cancelJobsByKey, request, options)).jobIds;
+  }
+
+  /**
+   * Creates a named schedule, or makes the stored one equal to it. Its job has the name "HANDLER@NAME", and the task's
+   * options except its timing, name and job key. A repeat without a difference changes nothing. Needs cluster level 7.
+   */
+  async schedule<P>(
+    task: Task<P>,
+    name: string,
+    payload: Fixed<P>,
+    options: named.ScheduleOptions & ChangeOptions,
+  ): Promise<named.SavedSchedule> {
+    checkType("options", options, "an object");
+    const { requestId, signal, timeoutMs, paused, ...settings } = options;
+    const { namespace, change } = named.saveOf(name, task.handler, scheduleOptionsOf(task, payload, settings), paused);
+    return named.saved(await named.change(this, task, change, { namespace, requestId, signal, timeoutMs }));
+  }
+
+  /**
+   * Saves any number of schedules, in order and in batches. It is not atomic, but safe to repeat. An error's field has
+   * the schedule's position, as in "changes[7000].cron.time_zone". `timeoutMs` applies to each batch.
+   */
+  async scheduleMany<P>(
+    task: Task<P>,
+    schedules: readonly named.NewSchedule<Fixed<P>>[],
+    options: ChangeOptions = {},
+  ): Promise<named.SavedSchedule[]> {
+    checkType("schedules", schedules, "a list");
+    const batches = named.split(schedules, ({ name, payload, paused, ...settings }) =>
+      named.saveOf(name, task.handler, scheduleOptionsOf(task, payload, settings), paused),
+    );
+    return named.saveBatches(this, batches, options);
+  }
+
+  /** Removes a named schedule and its dead letters, and returns whether it existed. A running attempt finishes. */
+  async unschedule(task: Task<unknown> | string, name: string, options: NameOptions = {}): Promise<boolean> {
+    return (await named.change(this, task, { name, action: { case: "remove", value: true } }, options)).existed;
+  }
+
+  /** Removes the schedules whose names begin with `prefix`, which must end in "/", and returns their number. */
+  async unscheduleAll(task: Task<unknown> | string, prefix: string, options: NameOptions = {}): Promise<number> {
+    checkType("prefix", prefix, "a string");
+    if (!prefix.endsWith("/")) throw invalid("prefix", 'must end in "/", so that "7/" does not match "70/"');
+    return await this.requestIds.during(async (nextId) => {
+      const withId = { ...options, requestId: options.requestId ?? nextId() };
+      const change = { name: prefix, action: { case: "removeAll", value: true } } as const;
+      for (let removed = 0, pageToken = ""; ; ) {
+        const page = await named.change(this, task, { ...change, pageToken }, withId);
+        [removed, pageToken] = [removed + page.removed, page.nextPageToken];
+        if (!pageToken) return removed;
+      }
+    });
+  }
+
+  /** Pauses a named schedule, and returns whether it exists. */
+  async pauseSchedule(task: Task<unknown> | string, name: string, options: NameOptions = {}): Promise<boolean> {
+    return (await named.change(this, task, { name, paused: true }, options)).existed;
+  }
+
+  /** Resumes a named schedule, and returns whether it exists. Missed ticks run only if `catchUp` says so. */
+  async resumeSchedule(task: Task<unknown> | string, name: string, options: NameOptions = {}): Promise<boolean> {
+    return (await named.change(this, task, { name, paused: false }, options)).existed;
+  }
+
+  /**
+   * Yields the jobs of the task's schedules whose names begin with `prefix`, in the order of their names. Each job has
+   * the name "HANDLER@NAME". The read is linearizable.
+   */
+  async *schedules(
+    task: Task<unknown> | string,
+    prefix = "",
+    { namespace, ...options }: Omit<NameOptions, "requestId"> = {},
+  ): AsyncGenerator<Job> {
+    const request = { ...named.ownerOf(task, namespace), prefix, pageSize: 1_000, pageToken: "", read: LINEARIZABLE };
+    do {
+      const page = await this.call(JobService.method.listSchedules, request, options).catch(named.explain);
+      yield* page.jobs;
+      request.pageToken = page.nextPageToken;
+    } while (request.pageToken);
   }
 
   /**
@@ -281,6 +363,11 @@ export function optionsOf(task: Task<unknown>, value: unknown, options: SendOpti
     given.push(["key", key]);
   }
   return { ...encodePayload(value, task.payload), ...task.defaults, ...Object.fromEntries(given) };
+}
+
+function scheduleOptionsOf(task: Task<unknown>, value: unknown, options: SendOptions): JobOptions {
+  const shared = Object.entries(task.defaults ?? {}).filter(([option]) => !named.NOT_INHERITED.has(option));
+  return optionsOf({ ...task, keyOf: undefined, defaults: Object.fromEntries(shared) }, value, options);
 }
 
 /** `merged` is not enumerable, so that the job stays a valid message for other requests. */

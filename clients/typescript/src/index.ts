@@ -23,6 +23,7 @@ export type { StepOptions } from "./flow/steps.js";
 export { type Child, type JournalEntry, JournalEntryType, JournalOutcome } from "./gen/raftsched/v1/child_pb.js";
 export { DependencyRule, IfRunning, IfWaiting, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
 export type { JobOptions } from "./job-options.js";
+export type { NewSchedule, SavedSchedule, ScheduleOptions } from "./schedules.js";
 export { type HandlerOptions, type SendOptions, type Task, type TaskOptions, task } from "./task.js";
 export type { Tls } from "./tls.js";
 export { bytes, type Decoder, json, text } from "./values.js";

@@ -8,6 +8,8 @@ import { type Job, JobSchema } from "./gen/raftsched/v1/job_pb.js";
 import { checkMessage, checkOptions, type Shape, shapeOf } from "./options.js";
 import { CONTENT_TYPES, type Decoder, encode, MAX_PAYLOAD_BYTES } from "./values.js";
 
+const DAY_MS = 86_400_000;
+
 type JobInit = Exclude<MessageInitShape<typeof JobSchema>, Job>;
 
 /** The settings of a new job. Any other field of the protobuf message Job is accepted too. */
@@ -20,10 +22,12 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   delayMs?: number;
   /** Runs the job at the ticks of this cron expression. */
   cron?: string;
-  /** The IANA time zone of `cron`. Default: UTC. */
+  /** The IANA time zone of `cron`, or of an `everyMs` of whole days, which then needs `start`. Default: UTC. */
   timeZone?: string;
   /** Runs the job at this interval. */
   everyMs?: number;
+  /** No tick of `cron` lies before this time. The ticks of `everyMs` count from it. */
+  start?: Date;
   /** The maximum number of attempts, including the first. Default: 3. */
   maxAttempts?: number;
   /** The delay before the first retry, which doubles with each further retry. Default: 1,000. */
@@ -57,6 +61,7 @@ export const JOB_OPTIONS: Shape = {
   cron: "a string",
   timeZone: "a string",
   everyMs: "a number",
+  start: "anything",
   maxAttempts: "a number",
   backoffMs: "a number",
   runTimeoutMs: "a number",
@@ -67,7 +72,7 @@ export const JOB_OPTIONS: Shape = {
 
 export function jobOf(handler: string, options: JobOptions, needsSchedule: boolean): JobInit {
   checkOptions(options, JOB_OPTIONS);
-  const { runAt, delayMs, cron, timeZone, everyMs, ...settings } = options;
+  const { runAt, delayMs, cron, timeZone, everyMs, start, ...settings } = options;
   const { maxAttempts, backoffMs, runTimeoutMs, maxDelayMs, atMostOnceGraceMs, ...fields } = settings;
   // Options that are copied from a Job message have "" for no key.
   if (options.key === "" && !options.$typeName) throw invalid("key", "must not be empty");
@@ -89,17 +94,26 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
   return job;
 }
 
-function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs }: JobOptions): JobInit["schedule"] {
+function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs, start }: JobOptions): JobInit["schedule"] {
   if ([schedule, runAt, delayMs, cron, everyMs].filter((given) => given !== undefined).length > 1) {
     throw invalid("schedule", "give at most one of runAt, delayMs, cron, everyMs and schedule");
   }
-  if (cron !== undefined) return { case: "cron", value: { expression: cron, timeZone } };
-  if (timeZone !== undefined) throw invalid("timeZone", "needs cron");
-  if (everyMs !== undefined) return { case: "interval", value: { every: duration("everyMs", everyMs) } };
+  const from = start === undefined ? undefined : timestamp("start", start);
+  if (cron !== undefined) return { case: "cron", value: { expression: cron, timeZone, start: from } };
+  if (timeZone !== undefined) {
+    if (!everyMs || everyMs % DAY_MS !== 0) throw invalid("timeZone", "needs cron, or an everyMs of whole days");
+    if (!from) throw invalid("start", "an interval with a time zone needs its first day and time");
+    return { case: "cron", value: { expression: `@every ${everyMs / DAY_MS}d`, timeZone, start: from } };
+  }
+  if (everyMs !== undefined) return { case: "interval", value: { every: duration("everyMs", everyMs), start: from } };
+  if (from) throw invalid("start", "needs cron or everyMs");
   if (delayMs !== undefined) return { case: "delay", value: duration("delayMs", delayMs) ?? {} };
-  if (runAt === undefined) return schedule;
-  if (!(runAt instanceof Date) || Number.isNaN(runAt.getTime())) throw invalid("runAt", "is not a valid Date");
-  return { case: "runAt", value: timestampFromDate(runAt) };
+  return runAt === undefined ? schedule : { case: "runAt", value: timestamp("runAt", runAt) };
+}
+
+function timestamp(field: string, date: Date) {
+  if (!(date instanceof Date) || Number.isNaN(date.getTime())) throw invalid(field, "is not a valid Date");
+  return timestampFromDate(date);
 }
 
 export function duration(field: string, ms: number | undefined) {

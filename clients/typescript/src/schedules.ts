@@ -1,0 +1,107 @@
+/** Builds and sends the changes of named schedules, for the methods of Client. */
+
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { timestampDate } from "@bufbuild/protobuf/wkt";
+import { status } from "@grpc/grpc-js";
+import type { CallOptions, Channels } from "./channels.js";
+import { invalid, RaftschedError } from "./errors.js";
+import { JobService, ScheduleChangeSchema, type ScheduleResult } from "./gen/raftsched/v1/job_pb.js";
+import { type JobOptions, jobOf } from "./job-options.js";
+import { checkMessage } from "./options.js";
+import type { SendOptions, Task } from "./task.js";
+
+/** The settings of a named schedule, which needs `cron`, `everyMs` or `runAt`. */
+export interface ScheduleOptions extends Omit<SendOptions, "name" | "key" | "delayMs"> {
+  /** Whether the schedule is paused after the save. By default, a stored schedule keeps its pause. */
+  paused?: boolean;
+}
+
+/** One schedule of `scheduleMany`. */
+export type NewSchedule<P> = ScheduleOptions & { name: string; payload: P };
+
+/** The result of a save. A paused or finished schedule has no `nextRun`. */
+export type SavedSchedule = { existed: boolean; jobId: bigint; nextRun?: Date };
+
+type Change = Exclude<MessageInitShape<typeof ScheduleChangeSchema>, { $typeName: string }>;
+type Batch = { namespace?: string; changes: Change[] };
+type Options = CallOptions & { requestId?: string };
+
+const [MAX_BATCH_CHANGES, MAX_BATCH_BYTES] = [5_000, 3 << 20];
+/** The options of a task that apply only to its sends. */
+export const NOT_INHERITED = new Set(
+  "schedule runAt delayMs cron timeZone everyMs start name key ifWaiting ifRunning maxDelay maxDelayMs".split(" "),
+);
+
+export function ownerOf(task: Task<unknown> | string, namespace?: string) {
+  if (typeof task === "string") return { handler: task, namespace };
+  return { handler: task.handler, namespace: namespace ?? task.defaults?.namespace };
+}
+
+export function saveOf(name: string, handler: string, options: JobOptions, paused?: boolean) {
+  const change: Change = { handler, name, paused, action: { case: "save", value: jobOf(handler, options, false) } };
+  return { namespace: options.namespace, change };
+}
+
+export function saved({ existed, jobId, nextRunTime }: ScheduleResult): SavedSchedule {
+  return { existed, jobId, nextRun: nextRunTime && timestampDate(nextRunTime) };
+}
+
+export async function change(
+  client: Channels,
+  task: Task<unknown> | string,
+  fields: Change,
+  { namespace: given, requestId, ...options }: Options & { namespace?: string },
+): Promise<ScheduleResult> {
+  const { handler, namespace } = ownerOf(task, given);
+  const request = { namespace, requestId, changes: [{ ...fields, handler }] };
+  const call = client.call(JobService.method.changeSchedules, request, options);
+  return (await call.catch((error) => explain(error, () => "job"))).results[0] as ScheduleResult;
+}
+
+export function split<T>(schedules: readonly T[], convert: (schedule: T) => ReturnType<typeof saveOf>): Batch[] {
+  const batches: Batch[] = [];
+  let bytes = 0;
+  for (const [at, schedule] of schedules.entries()) {
+    try {
+      const { namespace, change } = convert(schedule);
+      checkMessage(ScheduleChangeSchema, change);
+      const size = toBinary(ScheduleChangeSchema, create(ScheduleChangeSchema, change)).length;
+      const last = batches.at(-1);
+      const fits = last && last.changes.length < MAX_BATCH_CHANGES && bytes + size <= MAX_BATCH_BYTES;
+      if (fits && last.namespace === namespace) last.changes.push(change);
+      else batches.push({ namespace, changes: [change] });
+      bytes = last === batches.at(-1) ? bytes + size : size;
+    } catch (error) {
+      if (!(error instanceof RaftschedError)) throw invalid(`changes[${at}]`, String(error));
+      throw renamed(error, `changes[${at}].${error.field}`);
+    }
+  }
+  return batches;
+}
+
+export async function saveBatches(client: Channels, batches: Batch[], { requestId, ...options }: Options) {
+  const results: SavedSchedule[] = [];
+  for (const batch of batches) {
+    const request = { ...batch, requestId: requestId && `${requestId}/${results.length}` };
+    const response = await client.call(JobService.method.changeSchedules, request, options).catch((error) => {
+      if (requestId && error instanceof RaftschedError) error.requestId = requestId;
+      return explain(error, (at) => `changes[${results.length + at}]`);
+    });
+    results.push(...response.results.map(saved));
+  }
+  return results;
+}
+
+/** Throws the error, or a clearer one if the node lacks the call. In a field, `place(at)` replaces "changes[at]". */
+export function explain(error: unknown, place?: (at: number) => string): never {
+  if (!(error instanceof RaftschedError)) throw error;
+  if (error.code === status.UNIMPLEMENTED) {
+    throw new RaftschedError(error.code, "NODE_TOO_OLD", "named schedules need raftsched 0.7.0 or later on the nodes");
+  }
+  const [, at, rest] = /^changes\[(\d+)\](?:\.save)?(.*)/.exec(error.field ?? "") ?? [];
+  throw at && place ? renamed(error, place(Number(at)) + rest) : error;
+}
+
+function renamed(error: RaftschedError, field: string): RaftschedError {
+  return Object.assign(error, { field, message: error.message.replace(error.field ?? "", field) });
+}
