@@ -147,12 +147,13 @@ def _refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
 def _refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
     """Raises Problem for an explicitly empty namespace in the calls that would then reach further than meant.
 
-    An Apply with `prune` would remove resources from the namespace "default". A RevokeGrant would not be restricted to
-    any namespace, and a CreateGrant would give its role in all of them.
+    An Apply with `prune` would remove resources from the namespace "default", and so would a `remove_all` of schedules.
+    A RevokeGrant would not be restricted to any namespace, and a CreateGrant would give its role in all of them.
     """
     if isinstance(message, access_pb2.CreateGrantRequest) and given.get("namespace", "absent") in ("", None):
         raise invalid(("namespace",), _EMPTY)
     prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
+    prunes |= isinstance(message, job_pb2.ChangeSchedulesRequest) and any(one.remove_all for one in message.changes[:1])
     if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)
 
