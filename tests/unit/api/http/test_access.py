@@ -24,9 +24,8 @@ async def test_every_route_needs_a_token_and_every_change_the_write_token(api: A
         for route in ROUTES:
             line = f"{route.verb} {re.sub('{.*?}', '1', route.path)}?no_such_parameter=1"
             assert (await http.send(line)).refusal == (401, "UNAUTHENTICATED")
-            only_reads = bool(
-                re.match("Get|List|CheckSch|Preview|Compare|Explain|Watch|Wait|Receive|Who", route.method.name)
-            )
+            reading = "Get|List|Preview|Compare|CheckSchedules|Explain|Watch|Wait|Receive|Who"
+            only_reads = bool(re.match(reading, route.method.name))
             only_reads &= route.method.name not in ("ListGrants", "ListRefusals")
             assert (await http.send(line, **READER)).status == (400 if only_reads else 403), line
             assert (await http.send(line, **WRITER)).status == 400
