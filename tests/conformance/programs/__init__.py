@@ -88,6 +88,8 @@ An action of `flow` has "do", "name" and the fields below. With "catch", the scr
 * `PROGRAM tour NAMESPACE` makes each kind of call, and prints a line for each. It needs a worker.
 * `PROGRAM keys NAMESPACE` sends the task "hold" to the queue "keys", with a job key that is the payload's first letter.
   `test_job_keys.py` lists the calls and what they print.
+* `PROGRAM schedules NAMESPACE START` changes named schedules of the task "add", whose queue has the namespace's name.
+  START is a Unix time. `test_schedules.py` lists the calls and what they print.
 * `PROGRAM fax QUEUE PATH` sends "hold" with `fifo`, `at_most_once` and a 10-minute grace time, and prints the id.
 * `PROGRAM list` prints the id of each job, one per line.
 * `PROGRAM calls TIMEOUT_MS` makes one call for each line of stdin, with one client, and prints one line for it at once.

@@ -63,6 +63,8 @@ func main() {
 		fmt.Println(must(fax.Create(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[3], raftsched.Queue(os.Args[2]), raftsched.FIFO())).Id)
 	case "keys":
 		keys(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
+	case "schedules":
+		schedules(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2], int64(must(strconv.Atoi(os.Args[3]))))
 	case "tour":
 		tour(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	}
@@ -526,6 +528,38 @@ func keys(ctx context.Context, client *raftsched.Client, namespace string) {
 	fmt.Println(ids[0], ids[1], ids[2])
 	fmt.Println(must(hold.CancelByKey(ctx, client, "c")))
 	send("empty", raftsched.JobKey(""))
+}
+
+func schedules(ctx context.Context, client *raftsched.Client, namespace string, start int64) {
+	add := raftsched.NewTask[map[string]int, any]("add", raftsched.Namespace(namespace), raftsched.Queue(namespace))
+	named := func(name string, timing raftsched.Option) raftsched.Schedule {
+		return add.Recurring(name, map[string]int{"a": 2, "b": 3}, timing)
+	}
+	save := func(schedule raftsched.Schedule) {
+		if next := must(client.Schedule(ctx, schedule)).NextRunTime; next != nil {
+			fmt.Println(next.Seconds)
+		} else {
+			fmt.Println("none")
+		}
+	}
+	fortnightly, yearly := raftsched.EveryDays(14, time.Unix(start, 0), "Europe/Berlin"), raftsched.Cron("@yearly", "")
+	save(named("user-7/a", fortnightly))
+	fmt.Println(must(add.ResumeSchedule(ctx, client, "user-7/a")), must(add.ResumeSchedule(ctx, client, "unknown")))
+	save(named("user-7/a", fortnightly))
+	fmt.Println(must(add.PauseSchedule(ctx, client, "user-7/a")))
+	save(named("user-7/a", fortnightly).Paused(false))
+	must(client.ScheduleMany(ctx, named("user-7/b", yearly), named("user-7/c", raftsched.Every(time.Hour)),
+		named("user-70/a", fortnightly), named("now", raftsched.At(time.Now()))))
+	var names []any
+	for job, err := range add.Schedules(ctx, client, "user-7/") {
+		names = append(names, must(job, err).GetName())
+	}
+	fmt.Println(names...)
+	fmt.Println(must(add.Unschedule(ctx, client, "user-7/b")), must(add.Unschedule(ctx, client, "user-7/b")))
+	fmt.Println(must(add.UnscheduleAll(ctx, client, "user-7/")))
+	_, err := client.ScheduleMany(ctx, named("good", yearly), named("bad", raftsched.Cron("@yearly", "Mars")))
+	fmt.Println("error", string(err.(*raftsched.Error).Reason), err.(*raftsched.Error).Field)
+	must(add.UnscheduleAll(ctx, client, "user-7"))
 }
 
 func must[T any](value T, err error) T {

@@ -8,6 +8,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -481,6 +482,39 @@ def keys(namespace: str) -> None:
         send("empty", key="")
 
 
+def schedules(namespace: str, start: str) -> None:
+    app = Worker(namespace=namespace)
+
+    @app.task(name="add", queue=namespace)
+    def add(a: int, b: int) -> None: ...
+
+    first = datetime.fromtimestamp(int(start), UTC)
+    fortnightly: dict[str, Any] = {"every": timedelta(days=14), "time_zone": "Europe/Berlin", "start": first}
+
+    def save(paused: bool | None = None) -> None:
+        next_run = add.recurring("user-7/a", paused=paused, **fortnightly).schedule(2, 3)
+        say(int(next_run.timestamp()) if next_run else "none")
+
+    def save_many(timings: dict[str, dict[str, Any]]) -> None:
+        app.schedule_many(add.recurring(name, **timing).prepare(2, 3) for name, timing in timings.items())
+
+    save()
+    say(json.dumps(add.resume("user-7/a")), json.dumps(add.resume("unknown")))
+    save()
+    say(json.dumps(add.pause("user-7/a")))
+    save(paused=False)
+    yearly, now = {"cron": "@yearly"}, {"run_at": datetime.now(UTC)}
+    save_many({"user-7/b": yearly, "user-7/c": {"every": 3600}, "user-70/a": fortnightly, "now": now})
+    say(*(one.job.name for one in add.schedules("user-7/")))
+    say(json.dumps(add.unschedule("user-7/b")), json.dumps(add.unschedule("user-7/b")))
+    say(add.unschedule_all("user-7/"))
+    try:
+        save_many({"good": yearly, "bad": yearly | {"time_zone": "Mars"}})
+    except RaftschedError as error:
+        say_error(error)
+    add.unschedule_all("user-7")
+
+
 def fax(queue: str, path: str) -> None:
     with SyncClient() as client:
         say(client.create("hold", queue=queue, payload=path, at_most_once=True, at_most_once_grace=600, fifo=True).id)
@@ -490,9 +524,8 @@ def say_error(error: RaftschedError) -> None:
     say("error", error.reason, error.field or "")
 
 
-COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour, keys, fax)} | {
-    "list": list_jobs
-}
+COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour, keys, fax)}
+COMMANDS |= {"list": list_jobs, "schedules": schedules}
 
 if __name__ == "__main__":
     try:

@@ -331,11 +331,43 @@ async function keys(client: Client, namespace: string): Promise<void> {
   await send("empty", { key: "" });
 }
 
+async function schedules(client: Client, namespace: string, start: Date): Promise<void> {
+  const add = task<{ a: number; b: number }>("add", { namespace, queue: namespace });
+  const payload = { a: 2, b: 3 };
+  const [fortnightly, yearly] = [{ everyMs: 14 * 86_400_000, timeZone: "Europe/Berlin", start }, { cron: "@yearly" }];
+  async function save(paused?: boolean) {
+    const { nextRun } = await client.schedule(add, "user-7/a", payload, { ...fortnightly, paused });
+    say(nextRun ? nextRun.getTime() / 1000 : "none");
+  }
+  await save();
+  say(await client.resumeSchedule(add, "user-7/a"), await client.resumeSchedule(add, "unknown"));
+  await save();
+  say(await client.pauseSchedule(add, "user-7/a"));
+  await save(false);
+  await client.scheduleMany(add, [
+    { name: "user-7/b", payload, ...yearly },
+    { name: "user-7/c", payload, everyMs: 3.6e6 },
+    { name: "user-70/a", payload, ...fortnightly },
+    { name: "now", payload, runAt: new Date() },
+  ]);
+  const names = [];
+  for await (const job of client.schedules(add, "user-7/")) names.push(job.name);
+  say(...names);
+  say(await client.unschedule(add, "user-7/b"), await client.unschedule(add, "user-7/b"));
+  say(await client.unscheduleAll(add, "user-7/"));
+  const good = { name: "good", payload, ...yearly };
+  await client
+    .scheduleMany(add, [good, { ...good, name: "bad", timeZone: "Mars" }])
+    .catch(({ reason, field }) => say("error", reason, field));
+  await client.unscheduleAll(add, "user-7");
+}
+
 try {
   const [mode, name, timeoutMs] = process.argv.slice(2);
   if (mode === "worker") await worker().run();
   if (mode === "tour") await tour(new Client(), name);
   if (mode === "keys") await keys(new Client(), name);
+  if (mode === "schedules") await schedules(new Client(), name, new Date(Number(process.argv[4]) * 1000));
   if (mode === "fax") {
     const fax = task("hold", { payload: text, atMostOnce: true, atMostOnceGraceMs: 600_000 });
     say((await new Client().send(fax, process.argv[4], { queue: name, fifo: true })).id);
