@@ -188,6 +188,29 @@ def mixed_fleets() -> str:
 
 
 @block
+def schedules() -> str:
+    result = read("schedules.json")
+    load, runs = result["load"], result["systems"]
+
+    def late(run: Json, name: str) -> str:
+        late_s = run["late_s"][name]
+        return f"over {run['burst_limit_s']:.0f} s" if late_s is None else f"{number(late_s)} s"
+
+    figures: dict[str, Callable[[Json], str]] = {
+        "schedules registered": lambda run: f"{run['registered']:,}",
+        "time to register them": lambda run: f"{number(run['register_s'])} s",
+        "idle CPU, in cores": lambda run: f"{run['idle_cores']:.3f}",
+        "handlers started by the end": lambda run: f"{run['started']:,}",
+        "lateness: median": lambda run: late(run, "p50"),
+        "lateness: p99": lambda run: late(run, "p99"),
+        "lateness: maximum": lambda run: late(run, "max"),
+    }
+    rows = [(title, *map(figure, runs.values())) for title, figure in figures.items()]
+    head = (f"{load['schedules']:,} schedules, {load['limit_s']} s in all", *runs)
+    return table("schedules.json", runs.values(), head, rows)
+
+
+@block
 def celery() -> str:
     result, brokers, rows = read("celery.json"), ("raftsched", "redis"), []
     for case, title in {

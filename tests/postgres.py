@@ -1,4 +1,4 @@
-"""Starts a temporary PostgreSQL server for tests, with the default limit of 100 connections."""
+"""Starts a temporary PostgreSQL server for tests and benchmarks, with the default limit of 100 connections."""
 
 import contextlib
 import os
@@ -37,9 +37,9 @@ class Postgres:
         options = [f"--username={USER}", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
         assert self._run("initdb", *options).wait(DEADLINE_S) == 0, self._log()
 
-    def start(self) -> None:
-        settings = ["--listen_addresses=", "--max_prepared_transactions=1"]
-        server = self._server = self._run("postgres", "-F", "-k", str(self.directory), *settings)
+    def start(self, *, flushes: bool = False) -> None:
+        settings = ["--listen_addresses=", "--max_prepared_transactions=1", f"--fsync={'on' if flushes else 'off'}"]
+        server = self._server = self._run("postgres", "-k", str(self.directory), *settings)
 
         def accepts_connections() -> bool:
             assert server.poll() is None, self._log()
@@ -73,12 +73,12 @@ class Postgres:
 
 
 @contextlib.contextmanager
-def running_postgres() -> Iterator[Postgres]:
+def running_postgres(*, flushes: bool = False) -> Iterator[Postgres]:
     # Other accounts cannot enter pytest's directories, and a socket's path must be short.
     directory = Path(tempfile.mkdtemp(prefix="raftsched-pg-", dir="/tmp"))
     with contextlib.ExitStack() as stack:
         stack.callback(shutil.rmtree, directory)
         server = Postgres(directory)
         stack.callback(server.stop)
-        server.start()
+        server.start(flushes=flushes)
         yield server

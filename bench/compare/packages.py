@@ -1,7 +1,7 @@
 """Installs the software that the compared systems need into a cache directory outside the repository.
 
-It installs pinned PyPI and Go packages, and unpacks Debian's build of Redis. Nothing is installed system-wide,
-so root is not required.
+It installs pinned PyPI, conda-forge and Go packages, and unpacks Debian's build of Redis. Nothing is installed
+system-wide, so root is not required.
 """
 
 import os
@@ -96,6 +96,17 @@ def python_source(name: str, version: str) -> Path:
         run_tool(["tar", "--extract", "--no-same-owner", "--strip-components=1", f"--file={archive}"], directory)
         _record_installed(directory, wanted)
     return directory
+
+
+def conda_package(peer: str, wanted: str) -> Programs:
+    """Installs a package of conda-forge, given as name=version, with micromamba. Raises CannotInstall."""
+    directory = cache_directory() / f"conda-{peer}"
+    prefix = directory / "prefix"
+    if _prepare_install(directory, [wanted]):
+        channel = ["--override-channels", "--channel=conda-forge"]
+        run_tool(["micromamba", "create", "--yes", "--quiet", f"--prefix={prefix}", *channel, wanted])
+        _record_installed(directory, [wanted])
+    return Programs(prefix / "bin", {})
 
 
 def go_module(peer: str, wanted: Sequence[str]) -> Path:
