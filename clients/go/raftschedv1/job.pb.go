@@ -2684,7 +2684,7 @@ type Send struct {
 	Tracestate  string `protobuf:"bytes,3,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
 	// If true, the job in the response has only its id, which is faster.
 	IdOnly bool `protobuf:"varint,4,opt,name=id_only,json=idOnly,proto3" json:"id_only,omitempty"`
-	// A ChangeSchedules call, in place of `request`. Since 0.7.0.
+	// A ChangeSchedules call, in place of `request`. Nodes before 0.7.0 refuse it.
 	ChangeSchedules *ChangeSchedulesRequest `protobuf:"bytes,5,opt,name=change_schedules,json=changeSchedules,proto3" json:"change_schedules,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
