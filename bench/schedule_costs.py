@@ -14,6 +14,7 @@ The exit code is 1 if a ratio exceeds its `limit`.
 import argparse
 import asyncio
 import json
+import logging
 import sys
 import tempfile
 import time
@@ -104,7 +105,9 @@ async def add_dead_letters(count: int) -> None:
     with SyncClient(app.addresses) as client:
         await asyncio.to_thread(client.put_limit, LimitScope.HANDLER, "fails", ignore_streaks=True)
         await asyncio.to_thread(client.create_many, [JobSpec("fails")] * count)
+    logging.disable(logging.ERROR)
     await worker.serve()
+    logging.disable(logging.NOTSET)
 
 
 def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[str, float]]:

@@ -5100,7 +5100,9 @@ type ChangeSchedulesRequest struct {
 	Changes []*ScheduleChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
 	// An idempotency key, scoped to the first change's schedule and page. A repeated request changes nothing, whatever
 	// has happened since, and gets the same values of `existed` and `removed`.
-	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// If true, the results have neither `job_id` nor `next_run_time`, which is faster.
+	OmitJobs      bool `protobuf:"varint,4,opt,name=omit_jobs,json=omitJobs,proto3" json:"omit_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5154,6 +5156,13 @@ func (x *ChangeSchedulesRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *ChangeSchedulesRequest) GetOmitJobs() bool {
+	if x != nil {
+		return x.OmitJobs
+	}
+	return false
 }
 
 type ChangeSchedulesResponse struct {
@@ -6176,12 +6185,13 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"page_token\x18\n" +
 	" \x01(\tR\tpageTokenB\b\n" +
 	"\x06actionB\t\n" +
-	"\a_paused\"\xa1\x01\n" +
+	"\a_paused\"\xbe\x01\n" +
 	"\x16ChangeSchedulesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x126\n" +
 	"\achanges\x18\x02 \x03(\v2\x1c.raftsched.v1.ScheduleChangeR\achanges\x12\"\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x1b\n" +
+	"\tomit_jobs\x18\x04 \x01(\bR\bomitJobsB\r\n" +
 	"\v_request_id\"g\n" +
 	"\x17ChangeSchedulesResponse\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.raftsched.v1.ScheduleResultR\aresults\x12\x14\n" +

@@ -916,14 +916,16 @@ class ScheduleChange(_message.Message):
     def __init__(self, handler: _Optional[str] = ..., name: _Optional[str] = ..., save: _Optional[_Union[Job, _Mapping]] = ..., remove: bool = ..., remove_all: bool = ..., paused: bool = ..., task_version: _Optional[str] = ..., own_settings: _Optional[_Iterable[str]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., page_token: _Optional[str] = ...) -> None: ...
 
 class ChangeSchedulesRequest(_message.Message):
-    __slots__ = ("namespace", "changes", "request_id")
+    __slots__ = ("namespace", "changes", "request_id", "omit_jobs")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OMIT_JOBS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     changes: _containers.RepeatedCompositeFieldContainer[ScheduleChange]
     request_id: str
-    def __init__(self, namespace: _Optional[str] = ..., changes: _Optional[_Iterable[_Union[ScheduleChange, _Mapping]]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    omit_jobs: bool
+    def __init__(self, namespace: _Optional[str] = ..., changes: _Optional[_Iterable[_Union[ScheduleChange, _Mapping]]] = ..., request_id: _Optional[str] = ..., omit_jobs: bool = ...) -> None: ...
 
 class ChangeSchedulesResponse(_message.Message):
     __slots__ = ("results", "index")

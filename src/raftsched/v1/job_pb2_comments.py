@@ -265,6 +265,7 @@ COMMENTS = {
     'raftsched.v1.ChangeSchedulesRequest.namespace': '"default" when empty.',
     'raftsched.v1.ChangeSchedulesRequest.changes': '1–10,000.',
     'raftsched.v1.ChangeSchedulesRequest.request_id': "An idempotency key, scoped to the first change's schedule and page. A repeated request changes nothing, whatever has happened since, and gets the same values of `existed` and `removed`.",
+    'raftsched.v1.ChangeSchedulesRequest.omit_jobs': 'If true, the results have neither `job_id` nor `next_run_time`, which is faster.',
     'raftsched.v1.ChangeSchedulesResponse.results': 'One for each change, in the same order.',
     'raftsched.v1.ScheduleResult.existed': 'Whether the schedule existed before the change.',
     'raftsched.v1.ScheduleResult.job_id': "The schedule's job after the change; 0 if there is none.",

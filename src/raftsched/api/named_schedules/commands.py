@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.creation import check_entry_size
 from raftsched.api.named_schedules.edits import Edit
@@ -17,7 +18,9 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
+from raftsched.v1 import job_pb2
 
+_NO_JOB = 0, None
 _REMOVALS = (ScheduleEdit.ACTION_REMOVE, ScheduleEdit.ACTION_REMOVE_ALL)
 
 
@@ -27,6 +30,7 @@ class Portion(NamedTuple):
     request: command_pb2.ScheduleRequest
     edits: Sequence[Edit]
     offset: int
+    omits_jobs: bool = False
 
 
 class Applied(NamedTuple):
@@ -78,13 +82,26 @@ def _raise_first_error(edits: Sequence[Edit], offset: int, now_ms: int, find: Fi
         if half := len(edits) // 2:
             _raise_first_error(edits[:half], offset, now_ms, find)
             _raise_first_error(edits[half:], offset + half, now_ms, find)
+        else:
+            _refuse_unknown_fields(edits[0], f"changes[{offset}].save")
         # If both halves are valid, they are too large together.
         error.field = "changes" if half else f"changes[{offset}].save.{error.field}"
         raise error from None
 
 
+def _refuse_unknown_fields(edit: Edit, path: str) -> None:
+    """A builder's error does not have the field's number, by which a client tells what the node lacks."""
+    try:
+        refuse_unknown_fields(job_pb2.Job.FromString(edit.job))
+    except RaftschedError as error:
+        error.field = path if error.field == "request" else f"{path}.{error.field}"
+        raise
+
+
 def read_applied(portions: Sequence[Portion], view: View, result: Result) -> list[Applied]:
     assert isinstance(result, SchedulesChanged)
+    if all(one.omits_jobs for one in portions):
+        return [Applied(outcome, [_NO_JOB] * len(outcome.found)) for outcome in result.outcomes]
     each = [*zip(portions, result.outcomes, strict=True)]
     applied = [
         (one.request.namespace, *both) for one, outcome in each for both in zip(one.edits, outcome.found, strict=False)
@@ -95,7 +112,7 @@ def read_applied(portions: Sequence[Portion], view: View, result: Result) -> lis
         if edit.action == ScheduleEdit.ACTION_SAVE or (found and edit.action not in _REMOVALS)
     }
     current = {at: job for at, job in zip(names, job_names.current_jobs(view, [*names.values()]), strict=True) if job}
-    jobs: list[tuple[int, int | None]] = [(0, None)] * len(applied)
+    jobs: list[tuple[int, int | None]] = [_NO_JOB] * len(applied)
     for (at, packed_job), job_row in zip(current.items(), job_table.get_each(view, [*current.values()]), strict=True):
         if job_row is not None and (state := job_row[rows.JOB_STATE]) != rows.JOB_CANCELLED:
             next_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if state == rows.JOB_WAITING else None

@@ -4,8 +4,10 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from google.protobuf.unknown_fields import UnknownFieldSet
+
 from raftsched.api.apply.comparison import asked_times, with_stored_bounds
-from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
+from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.named_schedules.listing import position_of
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE, DEFAULT_QUEUE
@@ -48,6 +50,7 @@ class Changes:
 
     def __init__(self, request: job_pb2.ChangeSchedulesRequest) -> None:
         self.namespace = request.namespace or DEFAULT_NAMESPACE
+        self.omits_jobs = request.omit_jobs
         self.edits: list[Edit] = []
         self.uses_calendars = False
         # Whether the ticks of some job may take long to compute.
@@ -61,15 +64,16 @@ class Changes:
             most = limits.BATCH_MAX_JOBS
             raise InvalidField(f"Give 1 to {most:,} changes at once.", field="changes", limit=str(most))
         for at, change in enumerate(changes):
+            if len(UnknownFieldSet(change)):
+                refuse_own_unknown_fields(change, f"changes[{at}]")
             try:
                 self.edits.append(self._edit_of(change, is_alone=len(changes) == 1))
             except RaftschedError as error:
                 error.field = f"changes[{at}].{error.field}"
                 raise
-        refuse_unknown_fields(request)
         # A retry has another `age`, so that is left out.
-        self._hashed.append(repr([(one.action, one.name, one.paused) for one in self.edits]).encode())
-        self.fingerprint = keys.digest_key(self._hashed)[:FINGERPRINT_BYTES]
+        actions = "".join([f"{one.action} {one.paused} {one.name}\n" for one in self.edits])
+        self.fingerprint = keys.digest_key((actions.encode(), b"".join(self._hashed)))[:FINGERPRINT_BYTES]
 
     def keep_stored_bounds(self, view: View, now_ms: int) -> None:
         """Makes each relative start and end count from the first save that gave that value."""
@@ -106,17 +110,18 @@ class Changes:
         return Edit(ScheduleEdit.ACTION_REMOVE_ALL, name, after=position_of(change.page_token))
 
     def _save(self, change: job_pb2.ScheduleChange, name: str, paused: bool | None) -> Edit:
-        job, run_ms, times = change.save, None, b""
+        job, handler, run_ms, times = change.save, change.handler, None, b""
         catches_up = job.catch_up in _RUNS_MISSED_TICKS
         try:
-            _fill_in(job, namespace=self.namespace, handler=change.handler, name=name)
+            if (job.namespace, job.handler, job.name) != (self.namespace, handler, name):
+                _fill_in(job, namespace=self.namespace, handler=handler, name=name)
             if (timing := job.WhichOneof("schedule")) not in _TIMINGS:
                 raise InvalidField("a named schedule needs cron, interval or run_at", field=timing or "cron")
             if is_relative := job.HasField("start_delay") or job.HasField("end_delay"):
                 self.relative.append(len(self.edits))
             if timing != "cron" or is_relative:
                 times = asked_times(job).SerializeToString()
-            if len(job.labels) > limits.LABELS_MAX_COUNT:
+            if (label_count := len(job.labels)) > limits.LABELS_MAX_COUNT:
                 raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} are allowed", field="labels")
         except RaftschedError as error:
             error.field = f"save.{error.field}"
@@ -126,11 +131,11 @@ class Changes:
         elif (cron := job.cron).calendars or cron.exclude:
             self.has_exclusions = True
             self.uses_calendars |= bool(cron.calendars)
-        task = self.namespace, change.handler, change.task_version, job.queue or DEFAULT_QUEUE
-        record = record_of(task, tuple(change.own_settings), times, catches_up)
+        task = self.namespace, handler, change.task_version, job.queue or DEFAULT_QUEUE
+        record = record_of(task, tuple(change.own_settings[:]), times, catches_up)
         age_ms = max(0, change.age.ToMilliseconds()) if change.HasField("age") else 0
         serialized = job.SerializeToString()
-        self._hashed.append(_with_sorted_labels(serialized) if len(job.labels) > 1 else serialized)
+        self._hashed.append(_with_sorted_labels(serialized) if label_count > 1 else serialized)
         return Edit(ScheduleEdit.ACTION_SAVE, name, paused, serialized, record, age_ms, run_ms)
 
 

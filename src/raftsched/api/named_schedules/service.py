@@ -51,12 +51,18 @@ class NamedSchedules:
             await self._gate.wait_readable(_CURRENT, context)
         common = await self._submitter.request_for(changes.namespace, changes.edits, context)
         response, edits = job_pb2.ChangeSchedulesResponse(), iter(changes.edits)
-        portions = self._submitter.portions(common, changes.edits, once, context, is_slow=changes.has_exclusions)
+        portions = self._submitter.portions(
+            common, changes.edits, once, context, is_slow=changes.has_exclusions, omits_jobs=changes.omits_jobs
+        )
+        add_result = response.results.add
         async with aclosing(portions):
             async for outcome, jobs in portions:
                 for found, (job, next_ms), edit in zip(outcome.found, jobs, edits, strict=False):
-                    result = response.results.add(existed=bool(found), job_id=job)
-                    if next_ms is not None:
+                    result = add_result()
+                    result.existed = found > 0
+                    if job and not changes.omits_jobs:
+                        result.job_id = job
+                    if next_ms is not None and not changes.omits_jobs:
                         time = result.next_run_time
                         time.seconds, time.nanos = next_ms // 1000, next_ms % 1000 * 1_000_000
                     elif edit.action in _REMOVALS:

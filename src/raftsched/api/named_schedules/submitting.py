@@ -73,6 +73,7 @@ class Submitter:
         context: RpcContext,
         *,
         is_slow: bool = False,
+        omits_jobs: bool = False,
     ) -> AsyncGenerator[Applied, None]:
         """Applies the edits in order, and yields each portion. After a refusal, it continues behind the refused edit.
 
@@ -81,7 +82,7 @@ class Submitter:
         """
         offset, size = 0, len(edits)
         while offset < len(edits):
-            portion = Portion(copy.copy(common), edits[offset : offset + size], offset)
+            portion = Portion(copy.copy(common), edits[offset : offset + size], offset, omits_jobs)
             portion.request.count = len(portion.edits)
             if once is not None:
                 key = request_ids.key_of(once)

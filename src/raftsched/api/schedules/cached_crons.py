@@ -18,7 +18,7 @@ from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.timing import is_hashed_cron, schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import CLOCK_SKEW_MS, MINUTE_MS, SECOND_MS
-from raftsched.model.schedule import INITIAL_TICKS, MIN_TICKS, TICK_HORIZON_MS, initial_ticks, ticks_after
+from raftsched.model.schedule import INITIAL_TICKS, MIN_TICKS, TICK_HORIZON_MS, initial_ticks, more_ticks, ticks_after
 from raftsched.state.rules.occurrences.calendars import cron_schedule, tick_rules
 from raftsched.v1 import job_pb2
 
@@ -70,10 +70,12 @@ def _of_period(serialized: bytes, start_ms: int) -> SimpleCron | None:
         return None
     value, version = cron_schedule(schedule, no_calendar)
     after_ms, end_ms = start_ms - CLOCK_SKEW_MS, start_ms + PERIOD_MS
-    later = initial_ticks(value, end_ms)
+    later, during_ms = more_ticks(value, after_ms, end_ms, limit=INITIAL_TICKS), []
+    if later.ticks_ms and later.ticks_ms[0] <= end_ms:
+        later = initial_ticks(value, end_ms)
+        during_ms = ticks_after(value, after_ms, count=(end_ms - after_ms) // SECOND_MS, until_ms=end_ms)
     if later.is_final or len(later.ticks_ms) < MIN_TICKS:
         return None
-    during_ms = ticks_after(value, after_ms, count=(end_ms - after_ms) // SECOND_MS, until_ms=end_ms)
     new = command_pb2.NewSchedule(
         schedule=schedule.SerializeToString(deterministic=True), rules=tick_rules(value, version)
     )

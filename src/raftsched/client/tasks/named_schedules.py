@@ -17,7 +17,7 @@ from raftsched.client.tasks.sending import DirectSender, Origin, Sender
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
-_BATCH_CHANGES = 5_000
+_BATCH_CHANGES = 10_000
 # `aschedule_many` lets other tasks run after this many changes.
 _YIELD_EVERY = 100
 
@@ -102,6 +102,7 @@ class ScheduleBatch:
         # The same id serves every attempt, including one that is repeated because the event loop was blocked.
         self.given_id = self.given_id or ClientRpc(client).request_id(None)
         request = job_pb2.ChangeSchedulesRequest(namespace=self.origin.namespace, request_id=self.given_id)
+        request.omit_jobs = self.first is not None
         request.changes.extend([one.change for one in self.changes])
         try:
             return await change_schedules(client, request)

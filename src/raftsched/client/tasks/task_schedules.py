@@ -14,7 +14,7 @@ from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, optional_time, require
+from raftsched.client.messages.fields import assign, build, optional_time, require
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
@@ -61,9 +61,10 @@ class Templates:
         self.settings = _shared(settings)
         self._known: dict[Hashable, bytes] = {}
 
-    def of(self, timing: Mapping[str, Any], default_zone: str, make_spec: Callable[[], JobSpec]) -> bytes:
+    def of(self, timing: Mapping[str, Any], origin: Origin, make_spec: Callable[[], JobSpec]) -> bytes:
         # Other values may be mutable, or equal without meaning the same, like the two times of a repeated hour.
-        key = (default_zone, *timing.items()) if _PLAIN_TYPES.issuperset(map(type, timing.values())) else None
+        is_plain = _PLAIN_TYPES.issuperset(map(type, timing.values()))
+        key = (origin.namespace, origin._time_zone, *timing.items()) if is_plain else None
         if template := self._known.get(key):
             return template
         spec, version = make_spec(), self.defaults.message.version
@@ -71,6 +72,7 @@ class Templates:
             handler=str(spec.handler), task_version=version, own_settings=self._own_settings
         )
         self.defaults.encoder.fill(change.save, spec)
+        assign(change.save, "namespace", origin.namespace)
         template = change.SerializeToString()
         if key is not None:
             if len(self._known) >= _MAX_TEMPLATES:
@@ -136,9 +138,7 @@ class NamedSchedule(Generic[P]):
         After `Outbox.add`, the result has a `next_run_time`.
         """
         payload = self._body.codec.encode_arguments(args, kwargs)
-        change = job_pb2.ScheduleChange.FromString(
-            self._templates.of(self._timing, self._origin._time_zone, self._spec)
-        )
+        change = job_pb2.ScheduleChange.FromString(self._templates.of(self._timing, self._origin, self._spec))
         change.name, job = self.job_name.partition("@")[2], change.save
         job.name, job.payload = self.job_name, payload
         if self._paused is not None:

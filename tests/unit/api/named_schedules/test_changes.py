@@ -1,6 +1,7 @@
 """ChangeSchedules on one node: refusals, repeats, races, and the requests of release 0.6.0."""
 
 import asyncio
+from functools import reduce
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +72,15 @@ async def test_an_invalid_change_is_named_and_nothing_changes(api: Api, wrong: d
         await change(api, save(), wrong, save("c"))
     assert (error.reason, await stored(api)) == ("INVALID_FIELD", {})
     assert error.field.startswith(f"changes[1].{field}")
+
+
+@pytest.mark.parametrize("path", ["", ".save", ".save.interval"])
+async def test_an_unknown_field_is_refused(api: Api, path: str) -> None:
+    request = job_pb2.ChangeSchedulesRequest(changes=[save(), save("b")])
+    reduce(getattr, path.split(".")[1:], request.changes[1]).MergeFromString(b"\xf8\x7f\x01")
+    async with refused() as error:
+        await api.jobs.ChangeSchedules(request)
+    assert (error.field, error.metadata["number"]) == (f"changes[1]{path}", "2047")
 
 
 async def test_concurrent_changes_share_commands_and_fail_one_by_one(api: Api) -> None:

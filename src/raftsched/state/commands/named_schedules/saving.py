@@ -125,9 +125,11 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
             # An update restarts only a COMPLETED job.
             job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     update.write_update(context, command, keeps_runs=not restarts and _changes_only_zone(stored, new))
-    if new is not None:
+    if new is not None and wanted.profile.message.max_runs:
         _complete_at_max_runs(context, packed_job, new.every_ms)
-    elif command.changes_schedule and has_run and wanted.due_ms < context.now_ms - age_ms - CLOCK_SKEW_MS:
+    elif (
+        new is None and command.changes_schedule and has_run and wanted.due_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
+    ):
         _complete(context, packed_job, wanted.due_ms)
     return True
 
