@@ -275,13 +275,13 @@ SAME_PRIVATE_NAMES = {
     "celery/internals.py": {"_pool"},
     "client/attempt/family.py": {"_request_id"},
     "client/tasks/task.py": {"_request_id", "_releasable_id"},
-    "client/tasks/task_schedules.py": {"_with_time_zone"},
+    "client/tasks/task_schedules.py": {"_with_time_zone", "_time_zone"},
     "client/worker/tasks.py": {"_run"},
 }
 
 
 def test_only_the_internal_interface_uses_the_private_names_of_the_clients() -> None:
-    """`_releasable_id` and `_with_time_zone` pass in tasks/, because their class `Origin` exists only for tasks."""
+    """`_releasable_id` and the time zone pass in tasks/, because their class `Origin` exists only for tasks."""
     private = {
         name
         for kind in (Client, ThreadlessClient, Worker)

@@ -5748,7 +5748,7 @@ type ScheduleNeeds struct {
 	Handler string                 `protobuf:"bytes,1,opt,name=handler,proto3" json:"handler,omitempty"`
 	// Whether some have other settings than the task has now.
 	Refresh bool `protobuf:"varint,2,opt,name=refresh,proto3" json:"refresh,omitempty"`
-	// The queues other than the task's that are used by those schedules, or that no worker serves.
+	// Up to 20 queues other than the task's that are used by those schedules, or that no worker serves.
 	Queues        []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -289,5 +289,5 @@ COMMENTS = {
     'raftsched.v1.CheckSchedulesResponse.needs': 'Only the tasks that need attention.',
     'raftsched.v1.ScheduleNeeds': 'What the named schedules of one task need. Those without a `task_version` are judged by a sample.',
     'raftsched.v1.ScheduleNeeds.refresh': 'Whether some have other settings than the task has now.',
-    'raftsched.v1.ScheduleNeeds.queues': "The queues other than the task's that are used by those schedules, or that no worker serves.",
+    'raftsched.v1.ScheduleNeeds.queues': "Up to 20 queues other than the task's that are used by those schedules, or that no worker serves.",
 }

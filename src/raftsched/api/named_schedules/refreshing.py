@@ -30,6 +30,7 @@ from raftsched.v1 import job_pb2
 _PAGE_SIZE = 250
 # CheckSchedules judges this many schedules of each task, if some do not record their version.
 _SAMPLE_SIZE = 1_000
+_MAX_QUEUES = 20
 _STORED = {one.name.partition(".")[0] for one in SETTINGS} - {"dependencies", "key"} | {"labels"}
 # The settings that a task gives to its schedules. The others belong to a schedule's timing.
 TASK_SETTINGS = frozenset((
@@ -143,5 +144,5 @@ def needs_of(view: View, groups_of: WorkerGroupsOf, version: str, wanted: Profil
     for profile in (get_profile(view, one) for one in unknown):
         needs.refresh |= any(getattr(profile, field) != getattr(wanted, field) for field in _USUALLY_SHARED)
         queues.add(profile.queue)
-    needs.queues.extend(sorted(queues - {wanted.queue}))
+    needs.queues.extend(sorted(queues - {wanted.queue})[:_MAX_QUEUES])
     return needs

@@ -95,6 +95,26 @@ def test_a_single_date_runs_once_for_each_new_date_even_after_retention(cluster:
     assert (save(80), names(), remind.unschedule("a"), names()) == ([], ["a"], True, [])
 
 
+def test_retention_keeps_every_finished_schedule(cluster: LocalCluster) -> None:
+    once = MONDAY + HOUR
+    saves = [
+        remind.recurring("dead", run_at=once).prepare("fails"),
+        remind.recurring("discarded", run_at=once).prepare("fails"),
+        remind.recurring("cancelled", run_at=once).prepare("snoozes"),
+        remind.using(start_deadline=60).recurring("late", run_at=MONDAY - HOUR).prepare(),
+        remind.recurring("course", every=HOUR, max_runs=1).prepare(),
+        remind.recurring("ended", cron="@hourly", end=once + HOUR).prepare(),
+    ]
+    app.schedule_many(saves)
+    cluster.advance(5 * HOUR)
+    app.client.discard([app.client.get("remind@discarded").last_execution_id or 0])
+    app.client.cancel_execution(app.client.get("remind@cancelled").last_execution_id or 0)
+    cluster.advance(400 * DAY)
+    assert len(names()) == len(saves)
+    app.schedule_many(saves)
+    assert hours(cluster, DAY) == []
+
+
 def test_only_new_ticks_restart_a_finished_course(cluster: LocalCluster) -> None:
     def save(cron: str, zone: str) -> int:
         remind.recurring("a", cron=cron, time_zone=zone, max_runs=2).schedule()
