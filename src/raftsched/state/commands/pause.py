@@ -84,7 +84,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         _resume_dependent(context, packed_job, job_row)
         return JobChanged(command.job)
-    if _skips_missed_ticks(context, packed_job, job_row):
+    if skips_missed_ticks(context, packed_job, job_row):
         job_row = schedule_end.pass_missed_ticks(context, packed_job, job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
             return JobChanged(command.job)
@@ -104,7 +104,8 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     return JobChanged(command.job)
 
 
-def _skips_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+def skips_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    """Whether the job is a named schedule that has not asked to catch up after a pause."""
     profile, name = context.catalog.profile(job_row[rows.JOB_PROFILE]).message, rows.job_name(job_row)
     return (
         context.level >= levels.NAMED_SCHEDULES

@@ -15,15 +15,19 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleRecord
 from raftsched.model.errors import NameTaken, OwnedByOther
 from raftsched.model.limits import CLOCK_SKEW_MS
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import update
-from raftsched.state.commands.pause import resume_job
+from raftsched.state.commands.pause import resume_job, skips_missed_ticks
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.jobs import completed_pause, declarations
+from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
-from raftsched.state.rules.stopping import pausing, schedule_end
+from raftsched.state.rules.stopping import cancellation, pausing, schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, job_table, payloads, schedule_records
+from raftsched.v1 import execution_pb2
 
 _FINISHED = (rows.JOB_COMPLETED, rows.JOB_FIRED)
 
@@ -91,6 +95,22 @@ def pause(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
         completed_pause.set_paused(context, packed_job)
     else:
         pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job)))
+    if skips_missed_ticks(context, packed_job, job_row):
+        _cancel_waiting_runs(context, packed_job, job_row, execution_pb2.SKIP_REASON_PAUSED)
+
+
+def _cancel_waiting_runs(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
+    """Ends the scheduled runs that wait for their turn, for a worker or for a retry, except flows that have begun."""
+    # The queue is emptied first, or the end of an execution would start the next occurrence.
+    overlap.skip_queued(context, packed_job, job_row, reason)
+    for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
+        is_leased = execution_row[rows.EXECUTION_STATUS] in (ExecutionState.LEASED, ExecutionState.RUNNING)
+        if not (
+            is_leased
+            or rows.cause_of(execution_row)
+            or cancellation.may_continue(context, execution_key, execution_row)
+        ):
+            cancellation.cancel_execution(context, execution_key, execution_row)
 
 
 def resume(context: ApplyContext, packed_job: bytes) -> None:
@@ -117,13 +137,18 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
     if not (command.changes_schedule or command.changes_payload or _changes_settings(job_row, wanted)):
         return False
     has_run = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED or any(job_row[rows.JOB_LAST_EXECUTION])
+    is_past = new is None and wanted.due_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
     if command.changes_schedule:
         has_start = _start_of(wanted)[:1] not in ("", "+")
         keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or has_start)
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
+            if not is_past:
+                _cancel_waiting_runs(context, packed_job, job_row, execution_pb2.SKIP_REASON_CANCELLED)
             # An update restarts only a COMPLETED job.
-            job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+            job_table.put(
+                context.writer, packed_job, rows.changed_job(_row(context, packed_job), state=rows.JOB_COMPLETED)
+            )
     update.write_update(context, command, keeps_runs=not restarts and _changes_only_zone(stored, new))
     if new is not None and wanted.profile.message.max_runs:
         _complete_at_max_runs(context, packed_job, new.every_ms)
