@@ -3,7 +3,9 @@
 Saving repeats no past run:
 
 * Only a timing that differs from the one saved before moves the job.
-* A single date that was already past at the save does not run, if the schedule has run before or has finished.
+* A single date that was already past at the save does not run, if the schedule has run before or has finished. Nor
+  does one up to its last run, however long the save has waited. Any other new timing replaces a run for the earlier
+  date that still waits.
 * A schedule that has reached `max_runs` restarts if its ticks change, or if the limit is raised. Another time zone for
   the same expressions does not count as a change of its ticks.
 """
@@ -15,6 +17,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleRecord
 from raftsched.model.errors import NameTaken, OwnedByOther
 from raftsched.model.limits import CLOCK_SKEW_MS
+from raftsched.model.recurrence import days_of_interval
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import update
 from raftsched.state.commands.pause import resume_job, skips_missed_ticks
@@ -136,27 +139,36 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
     command.changes_schedule = stored != new or (moves or restarts if new else _moves_date(job_row, wanted, before))
     if not (command.changes_schedule or command.changes_payload or _changes_settings(job_row, wanted)):
         return False
-    has_run = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED or any(job_row[rows.JOB_LAST_EXECUTION])
-    is_past = new is None and wanted.due_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
+    is_stale = new is None and command.changes_schedule and _is_stale(context, job_row, wanted.due_ms, age_ms)
     if command.changes_schedule:
         has_start = _start_of(wanted)[:1] not in ("", "+")
         keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or has_start)
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
-            if not is_past:
+            if not is_stale:
                 _cancel_waiting_runs(context, packed_job, job_row, execution_pb2.SKIP_REASON_CANCELLED)
             # An update restarts only a COMPLETED job.
-            job_table.put(
-                context.writer, packed_job, rows.changed_job(_row(context, packed_job), state=rows.JOB_COMPLETED)
-            )
-    update.write_update(context, command, keeps_runs=not restarts and _changes_only_zone(stored, new))
-    if new is not None and wanted.profile.message.max_runs:
-        _complete_at_max_runs(context, packed_job, new.every_ms)
-    elif (
-        new is None and command.changes_schedule and has_run and wanted.due_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
-    ):
+            completed = rows.changed_job(_row(context, packed_job), state=rows.JOB_COMPLETED)
+            job_table.put(context.writer, packed_job, completed)
+    keeps_runs = not restarts and _changes_only_zone(
+        stored, new, keeps_local_start=before.times.start == _start_of(wanted)
+    )
+    update.write_update(context, command, keeps_runs=keeps_runs, keeps_past_date=True)
+    if is_stale:
         _complete(context, packed_job, wanted.due_ms)
+    elif new is not None and wanted.profile.message.max_runs:
+        _complete_at_max_runs(context, packed_job, new.every_ms)
     return True
+
+
+def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) -> bool:
+    """Whether a schedule that has run gets a date that was past at the save, or is no later than its last run."""
+    has_run = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED or any(job_row[rows.JOB_LAST_EXECUTION])
+    if not has_run or date_ms > context.now_ms:
+        return False
+    last = context.executions.get(job_row[rows.JOB_LAST_EXECUTION])
+    is_covered = last is not None and date_ms <= rows.number_at(last, rows.EXECUTION_SCHEDULED_FOR)
+    return is_covered or date_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
 
 
 def _row(context: ApplyContext, packed_job: bytes) -> bytes:
@@ -204,14 +216,15 @@ def _moves_interval(context: ApplyContext, job_row: bytes, wanted: Wanted, befor
     is_known = before.HasField("times")
     if not every_ms or (is_known and before.times.start == start):
         return False
-    if job_row[rows.JOB_STATE] in (rows.JOB_COMPLETED, rows.JOB_AWAITING_TICKS):
-        return is_known and bool(start)
     tick_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+    has_other_ticks = wanted.due_ms > tick_ms or bool((tick_ms - wanted.due_ms) % every_ms)
+    if job_row[rows.JOB_STATE] in (rows.JOB_COMPLETED, rows.JOB_AWAITING_TICKS):
+        return is_known and bool(start) and (has_other_ticks or wanted.due_ms > context.now_ms)
     # A tick that is more than one interval away is the start that an earlier save has given.
     begins_later = is_known and tick_ms > context.now_ms + every_ms + wanted.profile.jitter_ms
     if not start or begins_later:
         return begins_later
-    return wanted.due_ms > tick_ms or bool((tick_ms - wanted.due_ms) % every_ms)
+    return has_other_ticks
 
 
 def _start_of(wanted: Wanted) -> str:
@@ -224,9 +237,14 @@ def _allows_more_runs(context: ApplyContext, job_row: bytes, wanted: Wanted) -> 
     return is_raised and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
 
 
-def _changes_only_zone(stored: command_pb2.Schedule | None, new: command_pb2.Schedule | None) -> bool:
+def _changes_only_zone(
+    stored: command_pb2.Schedule | None, new: command_pb2.Schedule | None, *, keeps_local_start: bool
+) -> bool:
     """A start and an end may differ too, because an application derives them from local times."""
     if stored is None or new is None or stored.time_zone == new.time_zone:
+        return False
+    if days_of_interval(new.expression) and not (keeps_local_start or stored.start_ms == new.start_ms):
+        # The start gives an interval its days and its time of day.
         return False
     moved = command_pb2.Schedule()
     moved.CopyFrom(stored)
