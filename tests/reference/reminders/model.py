@@ -1,0 +1,197 @@
+"""Predicts the attempts and the listing of named schedules, by the rules of the manual."""
+
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from tests.reference.reminders.timing import Change, Cron, Days, Interval, Once, Release, Reminder, Timing
+
+
+class Attempt(NamedTuple):
+    time_ms: int
+    name: str
+    text: str
+    queue: str
+    number: int
+
+
+class Listed(NamedTuple):
+    name: str
+    paused: bool
+    next_ms: int | None
+    text: str
+    queue: str
+    max_attempts: int
+
+
+@dataclass(eq=False)
+class _Run:
+    """An unfinished execution. It keeps the arguments and the retry policy with which it fired.
+
+    It moves to its schedule's new queue, because no worker of a LocalCluster is connected during a change.
+    """
+
+    reminder: Reminder
+    release: Release
+    due_ms: int
+    attempts: int = 0
+
+
+@dataclass
+class _Schedule:
+    reminder: Reminder
+    release: Release
+    # The reminder's timing, but an interval always has the start that gives it its phase.
+    timing: Timing
+    # None once the schedule has finished. It lies in the past if a pause has begun before it.
+    next_ms: int | None
+    paused: bool
+    # The runs that count for `max_runs`.
+    counted: int = 0
+    has_run: bool = False
+    # The single date that has run last.
+    ran_ms: int | None = None
+    runs: list[_Run] = field(default_factory=list)
+
+    @property
+    def queue(self) -> str:
+        return self.reminder.own_queue or self.release.queue
+
+
+class Model:
+    """The schedules that the cluster must have at `now_ms`. `reached` names the rare cases that have occurred."""
+
+    def __init__(self, now_ms: int) -> None:
+        self.now_ms = now_ms
+        self.reached: set[str] = set()
+        self._schedules: dict[str, _Schedule] = {}
+
+    def deliver(self, change: Change, release: Release, written_ms: int) -> None:
+        """Applies a change that this release has committed at `written_ms`."""
+        if change.removes:
+            for name in [*filter(change.covers, self._schedules)]:
+                if self._schedules.pop(name).runs:
+                    self.reached.add("removed with a retry")
+            return
+        if (schedule := self._schedules.get(change.name)) is None:
+            if change.reminder is None:
+                return
+            timing = self._with_phase(change.reminder.timing, None)
+            schedule = _Schedule(change.reminder, release, timing, self._first_ms(timing), bool(change.paused))
+            self._schedules[change.name] = schedule
+        else:
+            if change.paused is not None:
+                self._set_paused(schedule, paused=change.paused)
+            if change.reminder is not None:
+                self._save(schedule, change.reminder, release, written_ms)
+        self._fire(schedule)
+
+    def refresh(self, release: Release) -> None:
+        for schedule in self._schedules.values():
+            schedule.release = release
+
+    def advance(self, until_ms: int) -> list[Attempt]:
+        """Returns the attempts up to that time, in order."""
+        attempts = []
+        for name, schedule in self._schedules.items():
+            while (due_ms := min(_due_times(schedule), default=until_ms + 1)) <= until_ms:
+                self._fire(schedule, max(due_ms, self.now_ms))
+                attempts += [_attempt(name, schedule, run) for run in schedule.runs[:] if run.due_ms <= due_ms]
+        self.now_ms = until_ms
+        return sorted(attempts)
+
+    def listing(self) -> list[Listed]:
+        return [
+            Listed(
+                name,
+                one.paused,
+                None if one.paused else one.next_ms,
+                one.reminder.text,
+                one.queue,
+                one.release.max_attempts,
+            )
+            for name, one in sorted(self._schedules.items())
+        ]
+
+    def _set_paused(self, schedule: _Schedule, *, paused: bool) -> None:
+        resumes, schedule.paused = schedule.paused and not paused, paused
+        if not resumes or schedule.next_ms is None or schedule.next_ms > self.now_ms:
+            return
+        timing, policy = schedule.timing, schedule.reminder.catch_up
+        self.reached.add("caught up" if policy in ("LATEST", "ALL") else "skipped by a resume")
+        if policy not in ("LATEST", "ALL"):
+            schedule.next_ms = None if isinstance(timing, Once) else timing.after(self.now_ms)
+        elif policy == "LATEST" and not isinstance(timing, Once):
+            while (later_ms := timing.after(schedule.next_ms)) <= self.now_ms:
+                schedule.next_ms = later_ms
+
+    def _save(self, schedule: _Schedule, reminder: Reminder, release: Release, written_ms: int) -> None:
+        old, new = schedule.timing, self._with_phase(reminder.timing, schedule)
+        is_finished, limit = schedule.next_ms is None, schedule.reminder.max_runs
+        has_run = schedule.has_run or is_finished
+        # The missed ticks that a resume catches up on belong to the old timing.
+        if new != old and not (isinstance(old, Once) and isinstance(new, Once)):
+            self._fire(schedule)
+        schedule.reminder, schedule.release, schedule.timing = reminder, release, new
+        if isinstance(new, Once):
+            if new != old:
+                is_stale = new.at_ms == schedule.ran_ms or (new.at_ms < written_ms and has_run)
+                schedule.next_ms = None if is_stale else self._first_ms(new)
+                schedule.counted *= not is_finished
+                self.reached.add("stale date" if is_stale else "new date")
+            return
+        is_raised = bool(limit) and not 0 < reminder.max_runs <= limit
+        if is_finished and (is_raised or _without_zone(new) != _without_zone(old)):
+            schedule.counted, schedule.next_ms = 0, new.after(self.now_ms)
+            self.reached.add("restarted")
+        elif is_finished and new != old:
+            self.reached.add("finished in another zone")
+        elif new != old:
+            schedule.next_ms = new.after(self.now_ms)
+        if 0 < reminder.max_runs <= schedule.counted:
+            schedule.next_ms = None
+
+    def _with_phase(self, timing: Timing, schedule: _Schedule | None) -> Timing:
+        """An interval without a start keeps the phase of an equal one, unless that has yet to begin."""
+        if not isinstance(timing, Interval) or timing.start_ms is not None:
+            return timing
+        first_ms = self.now_ms + timing.every_ms
+        if schedule and isinstance(old := schedule.timing, Interval) and old.every_ms == timing.every_ms:
+            return old if old.after(self.now_ms) <= first_ms else replace(timing, start_ms=first_ms)
+        return replace(timing, start_ms=first_ms)
+
+    def _first_ms(self, timing: Timing) -> int:
+        return timing.at_ms if isinstance(timing, Once) else timing.after(self.now_ms)
+
+    def _fire(self, schedule: _Schedule, now_ms: int = 0) -> None:
+        now_ms, timing, reminder = now_ms or self.now_ms, schedule.timing, schedule.reminder
+        while not schedule.paused and schedule.next_ms is not None and schedule.next_ms <= now_ms:
+            if isinstance(timing, Once):
+                schedule.next_ms, schedule.ran_ms = None, timing.at_ms
+            else:
+                schedule.next_ms = timing.after(schedule.next_ms)
+                if schedule.runs and not reminder.allows_overlap:
+                    self.reached.add("overlap")
+                    continue
+                schedule.counted += bool(reminder.max_runs)
+                if 0 < reminder.max_runs <= schedule.counted:
+                    schedule.next_ms = None
+            schedule.has_run = True
+            schedule.runs.append(_Run(reminder, schedule.release, now_ms))
+
+
+def _due_times(schedule: _Schedule) -> list[int]:
+    ticks_ms = [] if schedule.paused or schedule.next_ms is None else [schedule.next_ms]
+    return [*ticks_ms, *(run.due_ms for run in schedule.runs)]
+
+
+def _attempt(name: str, schedule: _Schedule, run: _Run) -> Attempt:
+    run.attempts += 1
+    attempt = Attempt(run.due_ms, name, run.reminder.text, schedule.queue, run.attempts)
+    if run.attempts > run.reminder.failures or run.attempts == run.release.max_attempts:
+        schedule.runs.remove(run)
+    run.due_ms += run.release.backoff_ms
+    return attempt
+
+
+def _without_zone(timing: Timing) -> Timing:
+    return replace(timing, zone="") if isinstance(timing, Cron | Days) else timing
