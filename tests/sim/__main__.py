@@ -25,6 +25,7 @@ def main() -> int:
     kind.add_argument("--outages", action="store_true", help="stop all nodes for minutes to years, again and again")
     kind.add_argument("--trees", action="store_true", help="run jobs that spawn children and wait")
     kind.add_argument("--keys", action="store_true", help="send jobs with job keys, some of which spawn children")
+    kind.add_argument("--schedules", action="store_true", help="save, pause and remove named schedules")
     kind.add_argument("--fleets", action="store_true", help="check unlike and failing jobs on unlike workers")
     parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to test Raft quickly")
     parser.add_argument("--keep-going", action="store_true", help="continue after a violation")
@@ -55,6 +56,7 @@ def main() -> int:
             trees=given.trees,
             keys=given.keys,
             fleets=given.fleets,
+            schedules=given.schedules,
         ),
         keep_going=given.keep_going,
         quiet=given.quiet,

@@ -48,6 +48,7 @@ def run_seed(
     trees: bool,
     keys: bool,
     fleets: bool = False,
+    schedules: bool = False,
 ) -> SeedResult:
     """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
@@ -57,6 +58,7 @@ def run_seed(
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     settings = for_outages(settings) if outages else settings
     settings = for_trees(settings, keys=keys) if trees or keys else settings
+    settings = for_schedules(settings) if schedules else settings
     settings = for_consensus(seed, settings) if consensus else settings
     try:
         outcome = _run_fleets(seed) if fleets else simulate(seed, settings=settings)
@@ -113,6 +115,22 @@ def for_trees(settings: Settings, *, keys: bool = False) -> Settings:
     )
 
 
+def for_schedules(settings: Settings) -> Settings:
+    """Returns settings for `--schedules`: the seed's cluster and faults, with other clients.
+
+    These repeat a request until it is confirmed, however long that takes, so request ids are kept for the usual time.
+    """
+    retention = replace(settings.retention, request_id_age_ms=RetentionSettings().request_id_age_ms)
+    return replace(
+        settings,
+        has_schedules=True,
+        has_services=False,
+        has_deployments=False,
+        has_namespaces=False,
+        retention=retention,
+    )
+
+
 def run_seeds(
     seeds: Iterable[int],
     minutes: float,
@@ -125,6 +143,7 @@ def run_seeds(
     trees: bool,
     keys: bool,
     fleets: bool = False,
+    schedules: bool = False,
 ) -> Iterator[SeedResult]:
     """Yields the result of each seed, in order of completion."""
     one = partial(
@@ -137,6 +156,7 @@ def run_seeds(
         trees=trees,
         keys=keys,
         fleets=fleets,
+        schedules=schedules,
     )
     if jobs <= 1:
         yield from map(one, seeds)

@@ -24,6 +24,7 @@ from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
 from tests.sim.actors.job_keys import KeyClient, KeyWorker
+from tests.sim.actors.named_schedules import ScheduleClient
 from tests.sim.actors.namespace_admin import NamespaceAdmin, slow_moves
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
@@ -35,6 +36,7 @@ from tests.sim.checks.bulk_watch import small_steps
 from tests.sim.checks.final_checks import StateView, check_final_state, is_drained
 from tests.sim.checks.job_key_watch import JobKeyWatch
 from tests.sim.checks.ledger import Ledger
+from tests.sim.checks.schedule_watch import ScheduleWatch
 from tests.sim.checks.searches import check_searches
 from tests.sim.checks.tree_watch import TreeWatch
 from tests.sim.checks.witness import Witness
@@ -115,6 +117,8 @@ class Settings:
     has_trees: bool = False
     # Whether the clients are those of job_keys.py. Requires `has_trees`.
     has_keys: bool = False
+    # Whether the clients are those of named_schedules.py.
+    has_schedules: bool = False
     # Whether sweeps run back to back, in steps so small that other commands interleave with them.
     sweeps_always: bool = False
     # The interval at which nodes compare their whole content; 0 means never.
@@ -259,6 +263,10 @@ class Simulation:
             worker_type = partial(KeyWorker, watch=self._trees, key_watch=self._job_keys)
             client_type = partial(KeyClient, watch=self._trees, key_watch=self._job_keys)
             self.witness.on_execution_changed = self._job_keys.execution_changed
+        self._schedules = ScheduleWatch(self.ledger)
+        if settings.has_schedules:
+            client_type = partial(ScheduleClient, watch=self._schedules)
+            self.witness.on_execution_changed = self._schedules.execution_changed
         self.workers = [
             worker_type(
                 FIRST_WORKER + at,
@@ -488,6 +496,8 @@ class Simulation:
             self._job_keys.check_finally()
         if self.settings.has_trees:
             return self._trees.check_finally(StateView(engine.machine, engine.store))
+        if self.settings.has_schedules:
+            return self._schedules.check_finally(StateView(engine.machine, engine.store), until_ms)
         if self.settings.has_deployments:
             return deployments.check_deployments(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
@@ -567,6 +577,7 @@ def simulate(
         again += " --mixed" if simulation.settings.upgrade_share else ""
         again += " --outages" if simulation.settings.has_outages else ""
         again += " --keys" if simulation.settings.has_keys else " --trees" if simulation.settings.has_trees else ""
+        again += " --schedules" if simulation.settings.has_schedules else ""
         again += " --corrected" if simulation.settings.ahead_ms else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"

@@ -16,6 +16,7 @@ from raftsched.state.queries.audit import retirement
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import keys
+from raftsched.store.jobs import retirement_flags
 from raftsched.v1 import explain_pb2, job_pb2, queue_pb2
 from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
@@ -84,7 +85,9 @@ class OnCall:
         past = explain_period(context, job, minute_period(context, context.now_ms - self._rng.randrange(120_000)))
         expected = _REASON_OF_JOB.get(job.state)
         # A replaced or pruned job is explained as cancelled, unless its retirement is waiting for it.
-        if expected not in map(reason_of, found) and retirement(context.view, job_id):
+        # The removal of a named schedule prunes its job too, but leaves no record of an apply.
+        is_pruned = retirement_flags.flag_of(context.view, keys.pack_id(job_id)) == retirement_flags.PRUNED
+        if expected not in map(reason_of, found) and (is_pruned or retirement(context.view, job_id)):
             expected = expected and "CANCELLED"
         # A blocked job is not waiting if a root has no run for the tick of the job's newest instance.
         if job.state == job_pb2.JOB_STATE_BLOCKED and any("no run at that time" in one.summary for one in found):

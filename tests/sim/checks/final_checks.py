@@ -7,11 +7,13 @@ from collections import Counter, defaultdict
 from collections.abc import Container
 from dataclasses import replace
 
+from raftsched.internal.v1.command_pb2 import ScheduleRecord
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store
 from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
+from raftsched.store.jobs.retirement_flags import is_retired
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.checker import Report, Run, check
@@ -72,6 +74,7 @@ class StateView(Node):
         self._check_overlap(jobs)
         self._check_calendars(jobs)
         self._check_ticks(jobs)
+        self._check_schedule_records(jobs)
         # A deleted job's history is removed in later steps, together with the auxiliary rows ("extras") about its
         # executions.
         going = {keys.unpack_deadline(key)[2] for key, _ in self.table("deadlines") if key[0] == keys.DELETION}
@@ -85,6 +88,19 @@ class StateView(Node):
         )
         if names and max(names.values()) > 1:
             raise Violation(f"two live jobs have the same name: {names}")
+
+    def _check_schedule_records(self, jobs: dict[int, rows.JobRow]) -> None:
+        """Checks that only present schedules have records, and that each group's count is that of its records."""
+        writer, stored = self.machine._context.writer, Counter[bytes]()
+        for key, value in self.table("extras"):
+            if key[keys.ID_BYTES] == keys.EXTRA_SCHEDULE_RECORD:
+                stored[meta_keys.META_SCHEDULE_GROUP + ScheduleRecord.FromString(value).group] += 1
+                row = jobs.get(job := keys.unpack_id(key[: keys.ID_BYTES]))
+                if row is None or row.state == rows.JOB_CANCELLED or is_retired(writer, keys.pack_id(job)):
+                    raise Violation(f"job {job} is removed, but has the record of a named schedule")
+        groups = [(key, value) for key, value in self.table("meta") if key.startswith(meta_keys.META_SCHEDULE_GROUP)]
+        if (counted := {key: int.from_bytes(value) for key, value in groups}) != stored:
+            raise Violation(f"the groups of named schedules count {counted}, but their records are {stored}")
 
     def _check_calendars(self, jobs: dict[int, rows.JobRow]) -> None:
         """Checks that every calendar that a live schedule uses exists."""

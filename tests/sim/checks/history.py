@@ -77,6 +77,9 @@ class History:
         if kind in ("put_grant", "revoke_grant", "set_access_mode"):
             grants = with_prefix(context.writer, tables.meta, meta_keys.META_GRANT)
             return (get(tables.meta, meta_keys.META_ACCESS_MODE), *(value for _, value in grants))
+        if kind == "suppress_jobs":
+            # With a request id, this command only records that an apply has ended.
+            return ()
         if kind == "cancel_backfill":
             return (get(tables.backfills, backfill_key(asked.backfill)),)
         if kind == "cancel_execution":
