@@ -66,7 +66,10 @@ def save(engine: sql.Engine, name: str, **fields: object) -> datetime | None:
 
 def delete_user(engine: sql.Engine, user: int) -> None:
     with Session(engine) as db, db.begin():
-        db.execute(sql.delete(Reminder).where(Reminder.name.startswith(f"{user}/")))
+        # Like `reconcile`, it locks in the order of names, so the two cannot deadlock.
+        own = sql.select(Reminder).where(Reminder.name.startswith(f"{user}/")).order_by(Reminder.name)
+        for row in db.scalars(own.with_for_update()).all():
+            db.delete(row)
         outbox.add(db, remind.prepare_unschedule_all(f"{user}/"))
 
 

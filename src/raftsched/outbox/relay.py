@@ -256,7 +256,7 @@ class Relay:
         is_drained = len(new) < ROUND_ROWS and len(ids) >= len(new)
         rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
         for index, row in enumerate(rows):
-            if row.first_claimed_ms == time_ms and row.error is None and not is_schedule(row):
+            if row.first_claimed_ms == time_ms and row.error is None:
                 rows[index] = row._replace(written_ms=max(row.written_ms, self._drained_ms))
         if is_drained:
             self._drained_ms = time_ms

@@ -8,6 +8,9 @@ Release 0.6.0 writes no suffix, and its `job` is one _MARKER and an ApplyRequest
 A relay of an earlier release would set a row that it cannot read aside. So `due_ms` is stored with an offset that is
 larger than any which that relay knows: it never finds the row due, and the row waits for a newer relay. SQL recognizes
 the rows by their request ids.
+
+A row counts as claimed from the start. So when a relay of 0.6.0 sends a later row of the same schedule, it finds this
+one, and deletes it as replaced. Otherwise a newer relay would send it afterwards, and undo that change.
 """
 
 import hashlib
@@ -95,6 +98,7 @@ def _row(change: OutgoingSchedule, request_id: str | None) -> dict[str, Any]:
         "job": 2 * _MARKER + request.SerializeToString(),
         "written_ms": now_ms(),
         "due_ms": DUE_OFFSET_MS,
+        "first_claimed_ms": now_ms(),
     }
 
 

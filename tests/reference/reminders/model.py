@@ -32,6 +32,7 @@ class _Run:
 
     reminder: Reminder
     release: Release
+    tick_ms: int
     due_ms: int
     attempts: int = 0
 
@@ -47,9 +48,10 @@ class _Schedule:
     paused: bool
     # The runs that count for `max_runs`.
     counted: int = 0
-    has_run: bool = False
-    # The single date that has run last.
-    ran_ms: int | None = None
+    # Whether the single date has fired. Its run may have been cancelled since.
+    has_fired: bool = False
+    # The latest date or tick whose run has had an attempt.
+    ran_ms: int = 0
     runs: list[_Run] = field(default_factory=list)
 
     @property
@@ -113,7 +115,10 @@ class Model:
         ]
 
     def _set_paused(self, schedule: _Schedule, *, paused: bool) -> None:
-        resumes, schedule.paused = schedule.paused and not paused, paused
+        pauses, resumes, schedule.paused = paused and not schedule.paused, schedule.paused and not paused, paused
+        if pauses and schedule.runs and schedule.reminder.catch_up not in ("LATEST", "ALL"):
+            schedule.runs.clear()
+            self.reached.add("paused with a retry")
         if not resumes or schedule.next_ms is None or schedule.next_ms > self.now_ms:
             return
         timing, policy = schedule.timing, schedule.reminder.catch_up
@@ -127,14 +132,19 @@ class Model:
     def _save(self, schedule: _Schedule, reminder: Reminder, release: Release, written_ms: int) -> None:
         old, new = schedule.timing, self._with_phase(reminder.timing, schedule)
         is_finished, limit = schedule.next_ms is None, schedule.reminder.max_runs
-        has_run = schedule.has_run or is_finished
+        has_fired, ran_ms = schedule.has_fired, max([schedule.ran_ms, *(run.tick_ms for run in schedule.runs)])
+        has_run = bool(ran_ms) or (is_finished and not has_fired)
         # The missed ticks that a resume catches up on belong to the old timing.
         if new != old and not (isinstance(old, Once) and isinstance(new, Once)):
             self._fire(schedule)
         schedule.reminder, schedule.release, schedule.timing = reminder, release, new
+        is_past = isinstance(new, Once) and has_run and new.at_ms < written_ms
+        is_stale = is_past or (isinstance(new, Once) and new.at_ms <= ran_ms)
+        if has_fired and new != old and not is_stale:
+            schedule.runs.clear()
+        schedule.has_fired &= new == old
         if isinstance(new, Once):
             if new != old:
-                is_stale = new.at_ms == schedule.ran_ms or (new.at_ms < written_ms and has_run)
                 schedule.next_ms = None if is_stale else self._first_ms(new)
                 schedule.counted *= not is_finished
                 self.reached.add("stale date" if is_stale else "new date")
@@ -165,8 +175,9 @@ class Model:
     def _fire(self, schedule: _Schedule, now_ms: int = 0) -> None:
         now_ms, timing, reminder = now_ms or self.now_ms, schedule.timing, schedule.reminder
         while not schedule.paused and schedule.next_ms is not None and schedule.next_ms <= now_ms:
+            tick_ms = schedule.next_ms
             if isinstance(timing, Once):
-                schedule.next_ms, schedule.ran_ms = None, timing.at_ms
+                schedule.next_ms, schedule.has_fired = None, True
             else:
                 schedule.next_ms = timing.after(schedule.next_ms)
                 if schedule.runs and not reminder.allows_overlap:
@@ -175,8 +186,7 @@ class Model:
                 schedule.counted += bool(reminder.max_runs)
                 if 0 < reminder.max_runs <= schedule.counted:
                     schedule.next_ms = None
-            schedule.has_run = True
-            schedule.runs.append(_Run(reminder, schedule.release, now_ms))
+            schedule.runs.append(_Run(reminder, schedule.release, tick_ms, now_ms))
 
 
 def _due_times(schedule: _Schedule) -> list[int]:
@@ -185,7 +195,7 @@ def _due_times(schedule: _Schedule) -> list[int]:
 
 
 def _attempt(name: str, schedule: _Schedule, run: _Run) -> Attempt:
-    run.attempts += 1
+    run.attempts, schedule.ran_ms = run.attempts + 1, max(schedule.ran_ms, run.tick_ms)
     attempt = Attempt(run.due_ms, name, run.reminder.text, schedule.queue, run.attempts)
     if run.attempts > run.reminder.failures or run.attempts == run.release.max_attempts:
         schedule.runs.remove(run)

@@ -185,6 +185,9 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
         if record
         else retirement_flags.flag_of(ctx.view, packed_job) == retirement_flags.PRUNED
     )
+    if is_pruned and record is None and job.row.name.startswith(f"{job.profile.handler}@"):
+        summary = f"{name} starts no new run because its schedule was removed"
+        return make_explanation("CANCELLED", summary, "save the schedule again", f"audit --job {job.id}")
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
     summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"
     if record is not None:

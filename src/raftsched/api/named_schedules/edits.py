@@ -11,10 +11,12 @@ from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.named_schedules.listing import position_of
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE, DEFAULT_QUEUE
+from raftsched.inputs.timing import schedule_of_cron
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.internal.v1.command_pb2 import AskedTimes, ScheduleEdit, ScheduleRecord
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.recurrence import CronSchedule, days_of_interval
 from raftsched.state.queries.jobs import find_job_by_name
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
@@ -121,6 +123,8 @@ class Changes:
                 self.relative.append(len(self.edits))
             if timing != "cron" or is_relative:
                 times = asked_times(job).SerializeToString()
+            elif job.cron.HasField("start"):
+                times = _local_start(job).SerializeToString()
             if (label_count := len(job.labels)) > limits.LABELS_MAX_COUNT:
                 raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} are allowed", field="labels")
         except RaftschedError as error:
@@ -170,6 +174,14 @@ def record_of(
         knows_own_settings=bool(version),
         own_settings=sorted({*own_settings}),
     ).SerializeToString()
+
+
+def _local_start(job: job_pb2.Job) -> AskedTimes:
+    """Returns the first day and the time of an interval with a time zone, since the state machine knows no zones."""
+    schedule = CronSchedule.of(stored := schedule_of_cron(job, job.namespace, limits.HORIZON_MS))
+    return AskedTimes(
+        start=f"{schedule.first_day} {schedule.expressions[0]}" if days_of_interval(stored.expression) else ""
+    )
 
 
 def _fill_in(job: job_pb2.Job, **fields: str) -> None:

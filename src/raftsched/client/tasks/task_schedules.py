@@ -109,7 +109,7 @@ class NamedSchedule(Generic[P]):
     def schedule(self, /, *args: P.args, **kwargs: P.kwargs) -> datetime | None:
         """Creates the schedule, or updates it to these arguments, this timing and the task's current settings.
 
-        Returns the next run, or None if there is none. Arguments, errors and the timeout are those of `Task.send`.
+        Returns the next run, or None if none is to come. Arguments, errors and the timeout are those of `Task.send`.
 
         A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
         arguments. A `run_at` runs once for each new date. A date in the past means now, unless the schedule has run.
@@ -267,7 +267,11 @@ class TaskSchedules(Generic[P]):
         return self._change(prefix, remove_all=True)
 
     def pause(self, name: str) -> bool | None:
-        """Pauses the named schedule, and returns whether it exists. A run that has begun keeps its retries."""
+        """Pauses the named schedule, and returns whether it exists.
+
+        Its runs that wait for a worker or a retry are cancelled, unless it was saved with the `catch_up` policy LATEST
+        or ALL. A run in progress continues, and so does a flow that has begun.
+        """
         return _existed(self.prepare_pause(name).submit())
 
     async def apause(self, name: str) -> bool | None:

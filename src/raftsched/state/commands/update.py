@@ -51,10 +51,13 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     return write_update(context, command)
 
 
-def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False) -> JobChanged:
+def write_update(
+    context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False, keeps_past_date: bool = False
+) -> JobChanged:
     """Applies an update that has passed `check_update`.
 
-    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`.
+    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`. A one-off's
+    time in the past becomes now, except with `keeps_past_date`.
     """
     settings = command.settings
     packed_job, job_row = job_lookup.find(context, command.job)
@@ -89,7 +92,8 @@ def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, keeps
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
     current_handler.reroute_stranded(context, packed_job, job_row)
     if changes_schedule:
-        _change_schedule(context, settings, packed_job, job_row, profile, after_ms=processed_ms)
+        due_ms = new.due_ms if settings.schedules or keeps_past_date else max(new.due_ms, context.now_ms)
+        _change_schedule(context, settings, packed_job, job_row, profile, due_ms=due_ms, after_ms=processed_ms)
         since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
@@ -172,7 +176,7 @@ def begin_after(context: ApplyContext, packed_job: bytes, schedule: command_pb2.
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
         schedule_end.leave_schedule(context, packed_job, job_row)
-        _change_schedule(context, settings, packed_job, job_row, profile, after_ms=processed_ms)
+        _change_schedule(context, settings, packed_job, job_row, profile, due_ms=tick_ms, after_ms=processed_ms)
         since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
 
@@ -364,11 +368,11 @@ def _change_schedule(
     job_row: bytes,
     profile: Profile,
     *,
+    due_ms: int,
     after_ms: int,
 ) -> None:
     """Gives the job its new schedule, and makes it wait for the first tick after `after_ms`."""
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
     (pending,) = (
         new_jobs.intern_schedules(context, settings, job_columns.columns(context.writer, settings))

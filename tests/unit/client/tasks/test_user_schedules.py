@@ -13,6 +13,7 @@ from raftsched.client import (
     CatchUpPolicy,
     InvalidField,
     JobSpec,
+    OverlapPolicy,
     OwnedByOther,
     Refreshed,
     RetryPolicy,
@@ -130,6 +131,58 @@ def test_a_removed_schedule_starts_no_further_attempt(cluster: LocalCluster, out
     assert hours(cluster, 1.5 * HOUR) == [1]
     assert remind.unschedule("a") is (outcome != "leaves")
     assert (hours(cluster, 2 * DAY), [*app.client.dead_letters()]) == ([], [])
+
+
+@pytest.mark.parametrize("timing", [{"cron": "0 1 * * *"}, {"run_at": MONDAY + HOUR}])
+@pytest.mark.parametrize(("catch_up", "ran"), [(CatchUpPolicy.UNSPECIFIED, []), (CatchUpPolicy.ALL, [2, 3])])
+def test_a_pause_cancels_a_retry_unless_the_schedule_catches_up(
+    cluster: LocalCluster, timing: Any, catch_up: CatchUpPolicy, ran: list[int]
+) -> None:
+    remind.recurring("a", catch_up=catch_up, **timing).schedule("fails")
+    assert hours(cluster, 1.5 * HOUR) == [1]
+    remind.pause("a")
+    assert hours(cluster, 5 * HOUR) == ran
+
+
+def test_a_run_that_waits_for_a_worker_ends_with_a_pause_or_a_later_date() -> None:
+    other = Worker(queues=["other"])
+    other.task(name="other")(lambda: None)
+    with LocalCluster(other, now=MONDAY) as cluster:
+        queued = remind.recurring("queued", cron="@hourly", overlap=OverlapPolicy.QUEUE)
+        app.schedule_many(
+            [queued.prepare(), *(remind.recurring(name, run_at=MONDAY + HOUR).prepare() for name in "abcd")]
+        )
+        cluster.advance(3.5 * HOUR)
+        for name in ("a", "queued"):
+            assert (remind.pause(name), remind.resume(name)) == (True, True)
+        remind.recurring("b", run_at=MONDAY + 3.75 * HOUR).schedule()
+        remind.recurring("c", run_at=MONDAY + 2 * HOUR).schedule()
+        for date in (MONDAY + DAY, MONDAY + HOUR):
+            remind.recurring("d", run_at=date).schedule()
+        cluster.add_worker(app)
+        assert hours(cluster, HOUR) == [3.5, 3.5, 3.75, 4]
+
+
+@pytest.mark.parametrize("before", [{"cron": "@yearly"}, {"run_at": MONDAY + DAY}])
+@pytest.mark.parametrize(("late", "ran"), [(HOUR / 2, [0]), (2 * HOUR, [])])
+def test_an_edit_to_a_past_date_keeps_the_deadline(cluster: LocalCluster, before: Any, late: Any, ran: Any) -> None:
+    remind.recurring("a", **before).schedule()
+    remind.using(start_deadline=HOUR).recurring("a", run_at=MONDAY - late).schedule()
+    assert hours(cluster, 2 * DAY) == ran
+
+
+def test_a_finished_interval_restarts_only_with_other_ticks(cluster: LocalCluster) -> None:
+    def in_zone(hour: int, zone: str) -> int:
+        start = datetime(2030, 3, 18, hour, tzinfo=ZoneInfo(zone))
+        remind.recurring("a", every=2 * DAY, start=start, time_zone=zone, max_runs=1).schedule()
+        return len(cluster.advance(3 * DAY))
+
+    def since(start: datetime | None) -> int:
+        remind.recurring("b", every=HOUR, start=start, max_runs=1).schedule()
+        return len(cluster.advance(2 * HOUR))
+
+    assert [*map(since, (MONDAY + HOUR, None, MONDAY + HOUR, MONDAY + 7 * HOUR, MONDAY + HOUR / 2))] == [1, 0, 0, 1, 1]
+    assert [in_zone(9, "UTC"), in_zone(9, "Asia/Tokyo"), in_zone(20, "America/New_York")] == [1, 0, 1]
 
 
 def test_a_removal_discards_the_dead_letters(cluster: LocalCluster) -> None:

@@ -33,6 +33,7 @@ from raftsched.store.jobs import declared_keys, job_table, payloads, schedule_re
 from raftsched.v1 import execution_pb2
 
 _FINISHED = (rows.JOB_COMPLETED, rows.JOB_FIRED)
+_MAX_CANCELLED_RUNS = 10
 
 
 class Wanted(NamedTuple):
@@ -162,13 +163,21 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
 
 
 def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) -> bool:
-    """Whether a schedule that has run gets a date that was past at the save, or is no later than its last run."""
-    has_run = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED or any(job_row[rows.JOB_LAST_EXECUTION])
-    if not has_run or date_ms > context.now_ms:
+    """Whether a schedule that has run gets a date that was past at the save, or is no later than its last run.
+
+    A run that was cancelled before any worker got it does not count.
+    """
+    if date_ms > context.now_ms:
         return False
-    last = context.executions.get(job_row[rows.JOB_LAST_EXECUTION])
-    is_covered = last is not None and date_ms <= rows.number_at(last, rows.EXECUTION_SCHEDULED_FOR)
-    return is_covered or date_ms < context.now_ms - age_ms - CLOCK_SKEW_MS
+    is_past, execution_key = date_ms < context.now_ms - age_ms - CLOCK_SKEW_MS, job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(_MAX_CANCELLED_RUNS):
+        if (execution_row := context.executions.get(execution_key)) is None:
+            break
+        last = rows.ExecutionRow.unpack(execution_row)
+        if last.token or last.status != ExecutionState.CANCELLED:
+            return is_past or date_ms <= last.scheduled_for_ms
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    return is_past and (execution_key != keys.NO_EXECUTION or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED)
 
 
 def _row(context: ApplyContext, packed_job: bytes) -> bytes:
