@@ -52,12 +52,12 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
 
 
 def write_update(
-    context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False, keeps_past_date: bool = False
+    context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False, is_save: bool = False
 ) -> JobChanged:
     """Applies an update that has passed `check_update`.
 
-    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`. A one-off's
-    time in the past becomes now, except with `keeps_past_date`.
+    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`. `is_save`
+    is for a named schedule: a date in the past is kept, and the caller requests a sweep if one is needed.
     """
     settings = command.settings
     packed_job, job_row = job_lookup.find(context, command.job)
@@ -66,7 +66,8 @@ def write_update(
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0])
-    context.catalog.marks.note_reference_dropped()
+    if not is_save:
+        context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, packed_job)
     # Before the schedule changes, the old schedule's due ticks fire or are recorded as skipped. A one-off job that
@@ -92,7 +93,7 @@ def write_update(
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
     current_handler.reroute_stranded(context, packed_job, job_row)
     if changes_schedule:
-        due_ms = new.due_ms if settings.schedules or keeps_past_date else max(new.due_ms, context.now_ms)
+        due_ms = new.due_ms if settings.schedules or is_save else max(new.due_ms, context.now_ms)
         _change_schedule(context, settings, packed_job, job_row, profile, due_ms=due_ms, after_ms=processed_ms)
         since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))

@@ -140,6 +140,25 @@ async def test_a_removal_stops_a_lease_unless_it_has_started(
     assert (found.state, found.cancel_requested) == (state, False)
 
 
+@pytest.mark.parametrize(
+    ("edit", "is_due"),
+    [
+        (save(payload=b"new"), False),
+        (save(interval={"every": {"seconds": 60}}), False),
+        (save("alone"), True),
+        (save(priority=1), True),
+    ],
+)
+async def test_an_edit_requests_a_sweep_only_if_it_may_leave_something_unused(
+    api: Api, edit: Any, is_due: bool
+) -> None:
+    await change(api, save(), save("b"), save("alone", interval={"every": {"seconds": 7}}))
+    while api.core.machine.sweep_is_due():
+        api.core.apply(command_pb2.Command(sweep={"limit": 1_000}))
+    await change(api, edit)
+    assert api.core.machine.sweep_is_due() is is_due
+
+
 async def test_full_disks_refuse_only_new_schedules(api: Api) -> None:
     await change(api, save(), save("b"), request_id="r")
     api.core.takes_work = False

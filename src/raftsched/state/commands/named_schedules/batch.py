@@ -140,7 +140,7 @@ class _Batch:
         self._profile_ids = intern_profiles(context, saves.jobs, saves.command) if saves else []
         # The row and the tags of each request that is to be remembered, by its key.
         self._remembered: dict[bytes, tuple[bytes, bytes]] = {}
-        self._unchanged = self._find_unchanged(edits) if saves else set()
+        self._unchanged = self._find_unchanged(edits) if saves and len(edits) > 1 else set()
 
     def apply(self, request: ScheduleRequest, edits: Sequence[_Edit]) -> ScheduleOutcome:
         if request.key and (known := self._find_repeat(request)):
@@ -247,7 +247,7 @@ class _Batch:
 
     def _edit_stored(self, edit: _Edit, outcome: ScheduleOutcome) -> bool:
         context, asked = self._context, edit.asked
-        if asked.action in _WITH_JOB:
+        if asked.action == ScheduleEdit.ACTION_REFRESH:
             context.catalog.marks.note_reference_dropped()
         if (found := self._find(edit.name)) is None:
             return asked.action == ScheduleEdit.ACTION_SAVE and self._add_new(edit)
@@ -260,6 +260,8 @@ class _Batch:
         ):
             return False
         wanted = self._wanted(edit) if asked.action in _WITH_JOB else None
+        if wanted and wanted.profile.id != rows.number_at(job_row, rows.JOB_PROFILE):
+            context.catalog.marks.note_reference_dropped()
         self._check(edit, packed_job, job_row, wanted)
         before = saving.put_record(context, packed_job, job_row, wanted.record if wanted else b"")
         if wanted and asked.action == ScheduleEdit.ACTION_REFRESH:

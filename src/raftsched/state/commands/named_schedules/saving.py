@@ -154,12 +154,19 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
     keeps_runs = not restarts and _changes_only_zone(
         stored, new, keeps_local_start=before.times.start == _start_of(wanted)
     )
-    update.write_update(context, command, keeps_runs=keeps_runs, keeps_past_date=True)
+    update.write_update(context, command, keeps_runs=keeps_runs, is_save=True)
+    # A sweep scans every job, so it is not requested while other jobs still have the former timing.
+    if stored is not None and stored != new and not _is_used(context, job_row[rows.JOB_SCHEDULE]):
+        context.catalog.marks.note_reference_dropped()
     if is_stale:
         _complete(context, packed_job, wanted.due_ms)
     elif new is not None and wanted.profile.message.max_runs:
         _complete_at_max_runs(context, packed_job, new.every_ms)
     return True
+
+
+def _is_used(context: ApplyContext, schedule_key: bytes) -> bool:
+    return any(rows.SCHEDULE.unpack_from(context.writer.get(context.tables.schedules, schedule_key) or b""))
 
 
 def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) -> bool:
