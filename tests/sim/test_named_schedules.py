@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.state.commands import pause
-from raftsched.state.commands.named_schedules import batch, removal
+from raftsched.state.commands.named_schedules import batch, stopping
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store.jobs import schedule_records
 from tests.sim.faults.plan import FaultPlan
@@ -40,8 +40,8 @@ def test_schedules_survive_all_faults(seed: int) -> None:
     ("owner", "name", "violation"),
     [
         (batch._Batch, "_find_repeat", "a confirmed change is undone|has another result"),
-        (removal, "stop_removed_schedule", "leased after the removal|still its dead letter"),
-        (pause, "_skips_missed_ticks", "although it was paused"),
+        (stopping, "stop_runs", "leased after the removal|still its dead letter"),
+        (pause, "skips_missed_ticks", "although it was paused"),
         (skipped, "record", "has lost, repeated or moved a tick"),
         (schedule_records, "forget", "has the record of a named schedule|the groups of named schedules count"),
     ],

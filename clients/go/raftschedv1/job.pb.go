@@ -4937,9 +4937,9 @@ type ScheduleChange struct {
 	//	*ScheduleChange_Remove
 	//	*ScheduleChange_RemoveAll
 	Action isScheduleChange_Action `protobuf_oneof:"action"`
-	// When unset, a new schedule is active, and an existing one stays as it is. A pause cancels the runs that wait,
-	// also for a retry, and a resumed schedule begins with its next tick. Neither happens if the schedule was saved with
-	// the `catch_up` policy LATEST or ALL.
+	// When unset, a new schedule is active, and an existing one stays as it is. A pause ends its runs like `remove`,
+	// and a resumed schedule begins with its next tick. Neither happens if the schedule was saved with the `catch_up`
+	// policy LATEST or ALL.
 	Paused *bool `protobuf:"varint,6,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
 	// For `save`, if the job has settings from a task: TaskSettings.version, and the settings that the schedule has set
 	// for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.

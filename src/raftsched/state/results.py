@@ -69,7 +69,7 @@ class ScheduleOutcome:
     after: bytes = b""
     # Why the next edit was refused.
     error: RaftschedError | None = None
-    # The executions of removed schedules that workers have leased, but may not have started.
+    # The executions of stopped schedules that workers have leased, but may not have started.
     leased: "list[CancelNeedsWorker]" = field(default_factory=list)
 
 

@@ -256,8 +256,9 @@ EXTRA_COMPLETED_PAUSE = 19
 EXTRA_UPSTREAM_FAILED = 20
 EXTRA_KEY = 21
 EXTRA_SCHEDULE_RECORD = 22
+EXTRA_REMOVED_SCHEDULE = 23
 # The highest kind of extra.
-EXTRA_LAST = 22
+EXTRA_LAST = 23
 
 
 def extra(packed_job: bytes, kind: int) -> bytes:

@@ -171,7 +171,7 @@ RETENTION = struct.Struct(">QB")
 #   Only levels 1 to 3 write it.
 # * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
 # * EXTRA_KEY: see store/jobs/key_rows.py.
-# * EXTRA_SCHEDULE_RECORD: see store/jobs/schedule_records.py.
+# * EXTRA_SCHEDULE_RECORD and EXTRA_REMOVED_SCHEDULE: see store/jobs/schedule_records.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

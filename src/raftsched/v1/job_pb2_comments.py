@@ -258,7 +258,7 @@ COMMENTS = {
     'raftsched.v1.ScheduleChange.save': 'Creates the schedule, or makes it equal to this job. The job needs `cron`, `interval` or `run_at`, and has no key. Its namespace, handler and name may be left unset. A `run_at` in the past means now, unless the schedule has run before.',
     'raftsched.v1.ScheduleChange.remove': 'Removes the schedule, and discards its dead letters. Only a running attempt, or a flow that has begun, continues.',
     'raftsched.v1.ScheduleChange.remove_all': 'Removes every schedule whose name begins with `name`, which must end in "/". It must be the request\'s only change.',
-    'raftsched.v1.ScheduleChange.paused': 'When unset, a new schedule is active, and an existing one stays as it is. A pause cancels the runs that wait, also for a retry, and a resumed schedule begins with its next tick. Neither happens if the schedule was saved with the `catch_up` policy LATEST or ALL.',
+    'raftsched.v1.ScheduleChange.paused': 'When unset, a new schedule is active, and an existing one stays as it is. A pause ends its runs like `remove`, and a resumed schedule begins with its next tick. Neither happens if the schedule was saved with the `catch_up` policy LATEST or ALL.',
     'raftsched.v1.ScheduleChange.task_version': 'For `save`, if the job has settings from a task: TaskSettings.version, and the settings that the schedule has set for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.',
     'raftsched.v1.ScheduleChange.age': 'For `save`: how long the change has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.',
     'raftsched.v1.ScheduleChange.page_token': 'For `remove_all`: ScheduleResult.next_page_token.',

@@ -141,7 +141,7 @@ class Model:
         is_past = isinstance(new, Once) and has_run and new.at_ms < written_ms
         is_stale = is_past or (isinstance(new, Once) and new.at_ms <= ran_ms)
         if has_fired and new != old and not is_stale:
-            schedule.runs.clear()
+            schedule.runs = [run for run in schedule.runs if run.attempts]
         schedule.has_fired &= new == old
         if isinstance(new, Once):
             if new != old:

@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.state.commands import pause
-from raftsched.state.commands.named_schedules import removal, saving
+from raftsched.state.commands.named_schedules import saving, stopping
 from tests.reference.reminders import trial
 
 # The seeds of CI, each with rare cases that it must reach.
@@ -31,8 +31,8 @@ def test_the_runs_follow_the_rows_for_further_seeds(seed: int) -> None:
 @pytest.mark.parametrize(
     ("module", "name"),
     [
-        (pause, "_skips_missed_ticks"),
-        (removal, "stop_removed_schedule"),
+        (pause, "skips_missed_ticks"),
+        (stopping, "stop_runs"),
         (saving, "_changes_only_zone"),
         (saving, "_is_stale"),
     ],

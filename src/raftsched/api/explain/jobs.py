@@ -27,7 +27,7 @@ from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.store import keys, rows
 from raftsched.store.executions import orphan_rows
-from raftsched.store.jobs import declared_keys, dormancy, predecessors, retirement_flags
+from raftsched.store.jobs import declared_keys, dormancy, predecessors, retirement_flags, schedule_records
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -171,6 +171,9 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     that it is explained as cancelled.
     """
     packed_job, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
+    if schedule_records.was_removed(ctx.view, packed_job):
+        summary = f"{name} starts no new run because its schedule was removed"
+        return make_explanation("CANCELLED", summary, "save the schedule again", f"audit --job {job.id}")
     if record is None and (
         job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, packed_job)
     ):
@@ -185,9 +188,6 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
         if record
         else retirement_flags.flag_of(ctx.view, packed_job) == retirement_flags.PRUNED
     )
-    if is_pruned and record is None and job.row.name.startswith(f"{job.profile.handler}@"):
-        summary = f"{name} starts no new run because its schedule was removed"
-        return make_explanation("CANCELLED", summary, "save the schedule again", f"audit --job {job.id}")
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
     summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"
     if record is not None:

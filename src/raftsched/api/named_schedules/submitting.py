@@ -1,4 +1,4 @@
-"""Brings the edits of named schedules into the log, and completes what a removal has begun.
+"""Brings the edits of named schedules into the log, and completes what a stop has begun.
 
 A command applies edits until its budget is spent, so a call may need several. Each *portion* of a call has a key of its
 own, from the request id and the portion's offset. A retry finds the same portions, and continues after them.
@@ -165,7 +165,7 @@ class Submitter:
         await asyncio.gather(*map(self._drop, leased))
 
     async def _drop(self, leased: CancelNeedsWorker) -> None:
-        """Cancels a leased execution of a removed schedule, if its worker confirms that it has not started."""
+        """Cancels a leased execution of a stopped schedule, if its worker confirms that it has not started."""
         if await self._gate.core.ask_worker(leased.session, leased.execution, leased.token, DROP_TIMEOUT_S):
             cancel = command_pb2.CancelExecution(execution=leased.execution, dropped_token=leased.token)
             await self._gate.core.submit(command_pb2.Command(cancel_execution=cancel))

@@ -269,8 +269,7 @@ class TaskSchedules(Generic[P]):
     def pause(self, name: str) -> bool | None:
         """Pauses the named schedule, and returns whether it exists.
 
-        Its runs that wait for a worker or a retry are cancelled, unless it was saved with the `catch_up` policy LATEST
-        or ALL. A run in progress continues, and so does a flow that has begun.
+        Its runs end as in `unschedule`, unless it was saved with the `catch_up` policy LATEST or ALL.
         """
         return _existed(self.prepare_pause(name).submit())
 

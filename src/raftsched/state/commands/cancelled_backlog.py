@@ -6,8 +6,8 @@ From level 4 on, such a job has a CANCELLATION timer, which holds a position in 
 the newest execution to the oldest, and cancels those that wait. A leased execution may finish, but may also fail and
 wait again. A second pass therefore starts at the newest leased execution, and waits at each until its lease ends.
 
-The removal of a named schedule makes the same passes. They then spare the flows that have begun, and also discard the
-job's dead letters, which nobody could replay.
+The pause or the removal of a named schedule makes the same passes. They then spare the flows that have begun, and the
+runs after a resume. A removal also discards the job's dead letters, which nobody could replay.
 
 Invariant: the job stays in `context.cancelling` until the last pass ends, so no execution gets a new lease.
 """
@@ -15,7 +15,6 @@ Invariant: the job stays in `context.cancelling` until the last pass ends, so no
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters
 from raftsched.state.context import ApplyContext
@@ -25,12 +24,12 @@ from raftsched.state.rules.stopping import cancellation
 from raftsched.store import keys, rows
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import beyond_gap
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.jobs import job_table, schedule_records
 from raftsched.store.meta import meta_keys
 
 # The most executions that one slice reads.
 SLICE_ROWS = 500
-# The same for the slice within the removal of a schedule. It is small because one entry may remove hundreds.
+# The same for the slice within the change of a schedule. It is small because one entry may change hundreds.
 _FIRST_SLICE_ROWS = 30
 # How often the second pass checks a leased execution.
 RECHECK_MS = 5_000
@@ -45,21 +44,13 @@ def begin_level(context: ApplyContext) -> None:
         cancellation.set_timer(context, _EARLIER_JOBS, meta_keys.META_CANCELLING)
 
 
-def stop_removed_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    """Begins the passes if the job is a removed schedule, and does nothing for any other."""
-    if job_row[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION and _is_removed_schedule(context, packed_job, job_row):
-        position = job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
-        if _cancel_some(context, packed_job, position, _FIRST_SLICE_ROWS, discards=True):
-            cancellation.cancel_when_leased(context, packed_job)
-
-
-def _is_removed_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
-    handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.handler
-    return (
-        context.level >= levels.NAMED_SCHEDULES
-        and rows.job_name(job_row).startswith(f"{handler}@")
-        and retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
-    )
+def stop_runs(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    """Begins the passes over the present executions of a named schedule that is paused or removed."""
+    if (newest := job_row[rows.JOB_LAST_EXECUTION]) != keys.NO_EXECUTION:
+        has_timer = packed_job in context.cancelling
+        cancellation.cancel_when_leased(context, packed_job, newest)
+        if not (_cancel_some(context, packed_job, newest + keys.NO_EXECUTION, _FIRST_SLICE_ROWS) or has_timer):
+            removal.forget_cancelling(context, packed_job)
 
 
 def advance(context: ApplyContext, timer_key: bytes) -> None:
@@ -72,18 +63,17 @@ def advance(context: ApplyContext, timer_key: bytes) -> None:
     # If the job has been deleted, the removal of its history cancels the rest.
     elif (job_row := job_table.get(context.writer, packed_job := keys.pack_id(job))) is not None:
         position = position or job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
-        discards = _is_removed_schedule(context, packed_job, job_row)
-        if not _cancel_some(context, packed_job, position, SLICE_ROWS, discards=discards):
+        if not _cancel_some(context, packed_job, position, SLICE_ROWS):
             removal.forget_cancelling(context, packed_job)
 
 
-def _cancel_some(context: ApplyContext, packed_job: bytes, position: bytes, limit: int, *, discards: bool) -> bool:
+def _cancel_some(context: ApplyContext, packed_job: bytes, position: bytes, limit: int) -> bool:
     """Continues a pass for `limit` executions. Sets the timer and returns True unless the last pass has ended.
 
     `position` is the next execution to read, followed in the first pass by the one at which the second will start.
     """
     execution_key, newest_leased = position[: keys.ID_BYTES], position[keys.ID_BYTES :]
-    waiting, dead, delay_ms = [], b"", 0
+    waiting, dead, delay_ms, discards = [], b"", 0, schedule_records.was_removed(context.writer, packed_job)
     for _ in range(limit):
         execution_row = context.executions.get(execution_key) if execution_key != keys.NO_EXECUTION else None
         if execution_row is None:

@@ -22,7 +22,7 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.stopping import cancellation, pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -85,9 +85,9 @@ def _apply_action(
         operation_queue.wake_retirement(context, packed_job)
     else:
         _cancel(context, packed_job, job_row)
-        if operation.declaration:
+        if schedule_records.was_removed(context.writer, packed_job):
             # The last run of a removed schedule may have left a dead letter.
-            cancelled_backlog.stop_removed_schedule(context, packed_job, job_row)
+            cancelled_backlog.stop_runs(context, packed_job, job_row)
         if operation.action == command_pb2.WORKFLOW_ACTION_DELETE:
             delete.remove_job(context, packed_job, job_table.get_all(context.writer, [packed_job])[0])
 

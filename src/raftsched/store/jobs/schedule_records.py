@@ -5,6 +5,7 @@ A *named schedule* is a job with the name "HANDLER@NAME", which an application s
 A *group* is the schedules that have their settings from one version of one task, and that are in one queue.
 
     extras: (job, EXTRA_SCHEDULE_RECORD) -> a serialized internal.v1.ScheduleRecord
+    extras: (job, EXTRA_REMOVED_SCHEDULE) -> empty; the job was removed as a named schedule
     meta: (META_SCHEDULE_GROUP, digest of the task, digest of its version, queue) -> the number of records u64
 
 Invariants: a job that is cancelled or retired has no record, and each count is that of the stored records.
@@ -108,6 +109,21 @@ def forget(writer: Writer, packed_job: bytes) -> None:
     if stored := get(writer, packed_job):
         writer.delete(writer.tables.extras, key_of(packed_job))
         _count(writer, ScheduleRecord.FromString(stored).group, -1)
+
+
+def mark_removed(writer: Writer, packed_job: bytes) -> None:
+    writer.put(writer.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE), b"")
+
+
+def was_removed(reader: Reader, packed_job: bytes) -> bool:
+    return reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE)) is not None
+
+
+def forget_times(writer: Writer, packed_job: bytes) -> None:
+    """Call it when anything but a save moves a job. The next save then compares its times with the job itself."""
+    if stored := get(writer, packed_job):
+        (record := ScheduleRecord.FromString(stored)).ClearField("times")
+        writer.put(writer.tables.extras, key_of(packed_job), record.SerializeToString())
 
 
 def _count(writer: Writer, group: bytes, change: int) -> None:

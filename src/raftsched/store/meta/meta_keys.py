@@ -33,7 +33,8 @@ META_HIDING_IN_ACTIONS = b"hiding_in_actions"
 META_HIDING_IN_AUDIT = b"hiding_in_audit"
 META_SHARD_OWNERS = b"shard_owners"
 # Prefix, then a job's id: the job was cancelled with more executions than one command could scan, or is a named
-# schedule that was removed during a run. Its remaining unfinished executions are not leased.
+# schedule that was paused or removed during a run. Its remaining unfinished executions are not leased. For a schedule,
+# that applies only up to the execution whose id is the value.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
 # Prefix, then a group of named schedules: their number (u64); see jobs/schedule_records.py. From level 7 on.

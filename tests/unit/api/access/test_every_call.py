@@ -37,13 +37,13 @@ LEAST_ROLES = (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
     ),
-    (r"(Get|List|Preview|Compare|Watch|Wait|Receive|Explain|Who).*", 0),
+    (r"(Get|List|CheckSchedules|Preview|Compare|Watch|Wait|Receive|Explain|Who).*", 0),
     (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal|Close).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
 OF_WORKERS = (
     r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules|ReceiveBroadcasts"
-    r"|GetKeys|ListSetMembers"
+    r"|GetKeys|ListSetMembers|CheckSchedules"
 )
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Circuit|Channel|Deliveries|Verification|Node|Leadership).*"
@@ -94,6 +94,7 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "update_mask": {"paths": ["priority"]},
         "jobs": [job],
         "requests": [{"job": job}],
+        "changes": [{"handler": "h", "name": "new", "remove": True}],
         "nodes": [step],
         "workflow": {"namespace": namespace, "name": "new", "nodes": [step]},
         "calendar": {"namespace": namespace, "name": "new"},

@@ -127,15 +127,15 @@ async def test_a_list_continues_after_its_token_with_long_names(api: Api) -> Non
 
 
 @pytest.mark.parametrize(("is_dropped", "state"), [(True, ExecutionState.CANCELLED), (False, ExecutionState.LEASED)])
-async def test_a_removal_stops_a_lease_unless_it_has_started(
-    api: Api, sdk: Client, is_dropped: bool, state: Any
+@pytest.mark.parametrize("stop", [remove(), {"handler": "h", "name": "a", "paused": True}, save()])
+async def test_a_stop_ends_a_lease_unless_it_has_started(
+    api: Api, sdk: Client, is_dropped: bool, state: Any, stop: Any
 ) -> None:
-    await change(api, save())
-    api.core.now_ms += 3_600_000
+    await change(api, save() | {"save": {"run_at": {}}})
     api.core.fire()
     (execution,) = api.core.lease(api.core.open_session()).executions
     api.core.worker_response = is_dropped
-    await change(api, remove())
+    await change(api, stop)
     found = await sdk.get_execution(execution, linearizable=True)
     assert (found.state, found.cancel_requested) == (state, False)
 

@@ -36,9 +36,14 @@ app = Worker()
 def remind(outcome: str = "") -> None:
     if outcome == "leaves":
         remind.unschedule("a")
+    if outcome == "pauses":
+        remind.pause("a")
+        remind.resume("a")
+    if outcome == "moves":
+        remind.recurring("a", run_at=MONDAY + DAY).schedule()
     if outcome == "snoozes":
         raise Snooze(HOUR)
-    if outcome in ("fails", "leaves"):
+    if outcome in ("fails", "leaves", "pauses", "moves"):
         raise ValueError(current_context().attempt)
 
 
@@ -144,6 +149,33 @@ def test_a_pause_cancels_a_retry_unless_the_schedule_catches_up(
     assert hours(cluster, 5 * HOUR) == ran
 
 
+def test_a_pause_during_an_attempt_ends_its_retries_but_no_later_run(cluster: LocalCluster) -> None:
+    remind.recurring("a", every=2, max_runs=3, overlap=OverlapPolicy.ALLOW).schedule("pauses")
+    assert [one.time for one in cluster.advance(DAY)] == [MONDAY + timedelta(seconds=at) for at in (2, 4, 6)]
+
+
+def test_a_pause_by_name_ends_a_retry_that_an_operators_pause_has_left(cluster: LocalCluster) -> None:
+    remind.recurring("a", every=HOUR).schedule("fails")
+    cluster.advance(1.5 * HOUR)
+    app.client.pause("remind@a")
+    assert (remind.pause("a"), hours(cluster, DAY)) == (True, [])
+
+
+def test_a_run_that_saves_its_next_date_keeps_its_retries(cluster: LocalCluster) -> None:
+    remind.recurring("a", run_at=MONDAY + HOUR).schedule("moves")
+    assert hours(cluster, 2 * DAY) == [1, 2, 3, 24]
+
+
+def test_a_save_undoes_an_operators_change_of_the_time(cluster: LocalCluster) -> None:
+    start = MONDAY + 5 * HOUR
+    saves = [remind.recurring("a", run_at=start).prepare(), remind.recurring("b", every=DAY, start=start).prepare()]
+    app.schedule_many(saves)
+    app.client.reschedule("remind@a", MONDAY + 9 * HOUR)
+    app.client.update("remind@b", start=MONDAY + 9 * HOUR)
+    app.schedule_many(saves)
+    assert hours(cluster, DAY) == [5, 5]
+
+
 def test_a_run_that_waits_for_a_worker_ends_with_a_pause_or_a_later_date() -> None:
     other = Worker(queues=["other"])
     other.task(name="other")(lambda: None)
@@ -191,6 +223,15 @@ def test_a_removal_discards_the_dead_letters(cluster: LocalCluster) -> None:
     cluster.advance(2 * DAY)
     remind.unschedule("a")
     assert [one.job_name for one in app.client.dead_letters()] == ["remind@b"] * 2
+
+
+def test_a_deployment_that_prunes_a_similar_name_keeps_its_dead_letters(cluster: LocalCluster) -> None:
+    failing = remind.recurring("eu", cron="0 1 * * *").prepare("fails").spec
+    assert failing
+    app.client.apply([failing], application="files")
+    cluster.advance(DAY)
+    app.client.apply([], application="files", prune=True)
+    assert (hours(cluster, DAY), len([*app.client.dead_letters()])) == ([], 1)
 
 
 @pytest.mark.usefixtures("cluster")

@@ -5,5 +5,5 @@ stored job, so a change costs one command and needs no plan that could be out of
 
 * `batch` walks through the command. It skips the saves that change nothing, and creates new jobs together.
 * `saving` changes one existing schedule.
-* `removal` removes one.
+* `stopping` removes one, and ends the runs of one that is paused or moved.
 """

@@ -28,7 +28,7 @@ from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import update
 from raftsched.state.commands.create import CheckedJobs, check_create, write_create
 from raftsched.state.commands.ensure import early_tick_of_pruned
-from raftsched.state.commands.named_schedules import removal, saving
+from raftsched.state.commands.named_schedules import saving, stopping
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import ScheduleOutcome, SchedulesChanged
 from raftsched.state.rules import audit
@@ -267,10 +267,13 @@ class _Batch:
         if wanted and asked.action == ScheduleEdit.ACTION_REFRESH:
             return saving.refresh(context, packed_job, job_row, wanted) and self._record(edit, "job.update", packed_job)
         # The pause changes first. So no due tick fires for a save that pauses, and a resume skips only old ticks.
-        if asked.HasField("paused") and asked.paused != saving.is_paused(context, packed_job, job_row):
+        if switches := asked.HasField("paused") and asked.paused != saving.is_paused(context, packed_job, job_row):
             saving.pause(context, packed_job, job_row) if asked.paused else saving.resume(context, packed_job)
             self._record(edit, "job.pause" if asked.paused else "job.resume", packed_job)
-        if wanted and saving.save(context, packed_job, wanted, before, asked.age_ms):
+        # An operator's PauseJob has left the runs alone, so a pause by name ends them even then.
+        if asked.paused and (switches or not wanted):
+            outcome.leased += saving.stop_paused(context, packed_job)
+        if wanted and saving.save(context, packed_job, wanted, before, asked.age_ms, outcome):
             self._record(edit, "job.update", packed_job)
         return True
 
@@ -301,7 +304,7 @@ class _Batch:
         return True
 
     def _remove(self, edit: _Edit, packed_job: bytes, job_row: bytes, outcome: ScheduleOutcome) -> None:
-        outcome.leased += removal.remove(self._context, edit.name, packed_job, job_row)
+        outcome.leased += stopping.remove(self._context, edit.name, packed_job, job_row)
         self._record(edit, "job.cancel", packed_job)
 
     def _remove_all(self, edit: _Edit, outcome: ScheduleOutcome) -> int:

@@ -5,7 +5,7 @@ Saving repeats no past run:
 * Only a timing that differs from the one saved before moves the job.
 * A single date that was already past at the save does not run, if the schedule has run before or has finished. Nor
   does one up to its last run, however long the save has waited. Any other new timing replaces a run for the earlier
-  date that still waits.
+  date that has not begun.
 * A schedule that has reached `max_runs` restarts if its ticks change, or if the limit is raised. Another time zone for
   the same expressions does not count as a change of its ticks.
 """
@@ -20,14 +20,15 @@ from raftsched.model.limits import CLOCK_SKEW_MS
 from raftsched.model.recurrence import days_of_interval
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import update
+from raftsched.state.commands.named_schedules import stopping
 from raftsched.state.commands.pause import resume_job, skips_missed_ticks
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import unfinished
+from raftsched.state.results import CancelNeedsWorker, ScheduleOutcome
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
-from raftsched.state.rules.stopping import cancellation, pausing, schedule_end
+from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, job_table, payloads, schedule_records
 from raftsched.v1 import execution_pb2
@@ -99,22 +100,15 @@ def pause(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
         completed_pause.set_paused(context, packed_job)
     else:
         pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job)))
-    if skips_missed_ticks(context, packed_job, job_row):
-        _cancel_waiting_runs(context, packed_job, job_row, execution_pb2.SKIP_REASON_PAUSED)
 
 
-def _cancel_waiting_runs(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
-    """Ends the scheduled runs that wait for their turn, for a worker or for a retry, except flows that have begun."""
+def stop_paused(context: ApplyContext, packed_job: bytes) -> list[CancelNeedsWorker]:
+    """Ends the runs of a paused schedule, unless it catches up."""
+    if not skips_missed_ticks(context, packed_job, job_row := _row(context, packed_job)):
+        return []
     # The queue is emptied first, or the end of an execution would start the next occurrence.
-    overlap.skip_queued(context, packed_job, job_row, reason)
-    for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
-        is_leased = execution_row[rows.EXECUTION_STATUS] in (ExecutionState.LEASED, ExecutionState.RUNNING)
-        if not (
-            is_leased
-            or rows.cause_of(execution_row)
-            or cancellation.may_continue(context, execution_key, execution_row)
-        ):
-            cancellation.cancel_execution(context, execution_key, execution_row)
+    overlap.skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_PAUSED)
+    return stopping.stop_unfinished(context, packed_job, job_row)
 
 
 def resume(context: ApplyContext, packed_job: bytes) -> None:
@@ -128,7 +122,14 @@ def refresh(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted: Wa
     return differs
 
 
-def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: ScheduleRecord, age_ms: int) -> bool:
+def save(
+    context: ApplyContext,
+    packed_job: bytes,
+    wanted: Wanted,
+    before: ScheduleRecord,
+    age_ms: int,
+    outcome: ScheduleOutcome,
+) -> bool:
     """Makes the job equal to the wanted one, and returns whether they differed. `before` is its former record."""
     job_row = _row(context, packed_job)
     command = _update_of(packed_job, job_row, wanted)
@@ -147,7 +148,7 @@ def save(context: ApplyContext, packed_job: bytes, wanted: Wanted, before: Sched
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
             if not is_stale:
-                _cancel_waiting_runs(context, packed_job, job_row, execution_pb2.SKIP_REASON_CANCELLED)
+                outcome.leased += stopping.withdraw_unstarted(context, packed_job, job_row)
             # An update restarts only a COMPLETED job.
             completed = rows.changed_job(_row(context, packed_job), state=rows.JOB_COMPLETED)
             job_table.put(context.writer, packed_job, completed)

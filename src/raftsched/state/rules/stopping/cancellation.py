@@ -121,13 +121,13 @@ def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: 
     context.writer.put(context.tables.deadlines, timer_key, position)
 
 
-def cancel_when_leased(context: ApplyContext, packed_job: bytes) -> None:
+def cancel_when_leased(context: ApplyContext, packed_job: bytes, newest: bytes = b"") -> None:
     """Flags the job so that the Lease command cancels its executions instead of granting them.
 
     This reaches the executions that were too old for the cancel's search. `forget_cancelling` (retention/removal.py)
-    clears the flag.
+    clears the flag. For a named schedule that is not cancelled, it covers the executions up to `newest`.
     """
-    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, b"")
+    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, newest)
     context.cancelling.add(packed_job)
 
 
@@ -137,15 +137,19 @@ def may_be_flagged(context: ApplyContext, taken: ExecutionBatch) -> bool:
 
 
 def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
-    """Whether a flagged job is cancelled or deleted. Otherwise it is a removed schedule that finishes its runs."""
+    """Whether a flagged job is cancelled or deleted. Otherwise it is a paused or removed named schedule."""
     job_row = job_table.get(context.writer, packed_job)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
 def may_continue(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
-    """Whether an execution of a flagged job may be leased again, as a flow of a removed schedule that has begun."""
-    if is_cancelled(context, execution_row[rows.EXECUTION_JOB]):
+    """Whether an execution of a flagged job may be leased: a schedule's flow that has begun, or a later run."""
+    if is_cancelled(context, packed_job := execution_row[rows.EXECUTION_JOB]):
         return False
+    if execution_key > (
+        context.writer.get(context.tables.meta, meta_keys.META_CANCELLING + packed_job) or execution_key
+    ):
+        return True
     execution = keys.unpack_id(execution_key)
     return bool(journals.of_execution(context.writer, execution) or families.of_execution(context.writer, execution))
 

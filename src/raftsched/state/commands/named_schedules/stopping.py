@@ -1,0 +1,80 @@
+"""Ends the runs of a named schedule that is removed, paused, or moved to another date.
+
+After a removal or a pause, no execution gets another attempt; see cancelled_backlog.py. A running attempt finishes, and
+so does a flow that has begun. A removed job is pruned, and is cancelled after them. Until then they count against the
+overlap policy of a new schedule with that name.
+
+Each function returns the leased executions, which only their workers can keep from starting.
+"""
+
+from collections.abc import Iterable
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.cancelled_backlog import stop_runs
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import CancelNeedsWorker
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.replacement import pruning, retired
+from raftsched.state.rules.stopping import cancellation
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
+from raftsched.store.jobs.declarations import retiring_ids
+from raftsched.store.jobs.names import Name
+from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
+
+
+def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
+    declared = command_pb2.Declaration(
+        kind=RESOURCE_KIND_JOB, namespace=name[0], name=name[1], id=keys.unpack_id(packed_job), count=1
+    )
+    declarations.forget(context, key := declared_keys.key_of(declared))
+    schedule_records.mark_removed(context.writer, packed_job)
+    if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
+        # Otherwise the job would not be cancelled, because the state of a fired one-off follows from its execution.
+        job_table.put(context.writer, packed_job, job_row := rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    if not (_has_unfinished_work(context, packed_job, job_row) or retiring_ids(context.writer, key)):
+        # There is nothing to wait for, which is the usual case, and costs a third as much.
+        retired.set_flag(context, packed_job, retirement_flags.PRUNED)
+        cancellation.cancel_unstarted(context, cancellation.CancellableJob(packed_job, job_row, [], False))
+        stop_runs(context, packed_job, job_row)
+        return []
+    pruning.prune(context, declared)
+    leased = []
+    for job, row in job_table.get_many(context.writer, map(keys.pack_id, retiring_ids(context.writer, key))):
+        schedule_records.mark_removed(context.writer, job)
+        leased += stop_unfinished(context, job, row)
+    return leased
+
+
+def stop_unfinished(context: ApplyContext, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
+    if not _has_unfinished_work(context, packed_job, job_row):
+        return []
+    stop_runs(context, packed_job, job_row)
+    executions, _ = unfinished.in_flight(context, packed_job, job_row)
+    return _leases_among([one for one in executions if not cancellation.may_continue(context, *one)])
+
+
+def withdraw_unstarted(context: ApplyContext, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
+    """Ends the run for a former date, unless it has begun. A handler that saves its next date keeps its retries."""
+    executions = [one for one in unfinished.in_flight(context, packed_job, job_row)[0] if not rows.cause_of(one[1])]
+    for execution_key, execution_row in executions:
+        if unfinished.is_unstarted(execution_row):
+            cancellation.cancel_execution(context, execution_key, execution_row)
+    first_attempts = [one for one in executions if rows.ExecutionRow.unpack(one[1]).attempt <= 1]
+    return _leases_among([one for one in first_attempts if not cancellation.may_continue(context, *one)])
+
+
+def _leases_among(executions: Iterable[unfinished.Execution]) -> list[CancelNeedsWorker]:
+    leases = []
+    for execution_key, execution_row in executions:
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED:
+            job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+            session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+            leases.append(CancelNeedsWorker(job, keys.unpack_id(execution_key), token, session))
+    return leases
+
+
+def _has_unfinished_work(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    return any(unfinished.in_flight(context, packed_job, job_row)) or unfinished.has_orphans(context, packed_job)
