@@ -611,18 +611,20 @@ class ScheduleEdit(_message.Message):
     def __init__(self, action: _Optional[_Union[ScheduleEdit.Action, str]] = ..., name: _Optional[str] = ..., paused: bool = ..., record: _Optional[bytes] = ..., age_ms: _Optional[int] = ..., after: _Optional[bytes] = ..., expected: _Optional[bytes] = ...) -> None: ...
 
 class ScheduleRecord(_message.Message):
-    __slots__ = ("group", "times", "catches_up", "knows_own_settings", "own_settings")
+    __slots__ = ("group", "times", "catches_up", "knows_own_settings", "own_settings", "was_moved")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TIMES_FIELD_NUMBER: _ClassVar[int]
     CATCHES_UP_FIELD_NUMBER: _ClassVar[int]
     KNOWS_OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    WAS_MOVED_FIELD_NUMBER: _ClassVar[int]
     group: bytes
     times: AskedTimes
     catches_up: bool
     knows_own_settings: bool
     own_settings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, group: _Optional[bytes] = ..., times: _Optional[_Union[AskedTimes, _Mapping]] = ..., catches_up: bool = ..., knows_own_settings: bool = ..., own_settings: _Optional[_Iterable[str]] = ...) -> None: ...
+    was_moved: bool
+    def __init__(self, group: _Optional[bytes] = ..., times: _Optional[_Union[AskedTimes, _Mapping]] = ..., catches_up: bool = ..., knows_own_settings: bool = ..., own_settings: _Optional[_Iterable[str]] = ..., was_moved: bool = ...) -> None: ...
 
 class CreateEach(_message.Message):
     __slots__ = ("create", "keys", "fingerprints")

@@ -18,6 +18,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import cancellation
@@ -63,8 +64,19 @@ def advance(context: ApplyContext, timer_key: bytes) -> None:
     # If the job has been deleted, the removal of its history cancels the rest.
     elif (job_row := job_table.get(context.writer, packed_job := keys.pack_id(job))) is not None:
         position = position or job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
-        if not _cancel_some(context, packed_job, position, SLICE_ROWS):
+        if not (
+            _cancel_some(context, packed_job, position, SLICE_ROWS) or _has_later_pass(context, packed_job, job_row)
+        ):
             removal.forget_cancelling(context, packed_job)
+
+
+def _has_later_pass(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    """Whether a schedule was stopped again, and the timer of that stop still needs the flag."""
+    if not context.writer.get(context.tables.meta, meta_keys.META_CANCELLING + packed_job):
+        return False
+    return not all(
+        cancellation.may_continue(context, *one) for one in unfinished.in_flight(context, packed_job, job_row)[0]
+    )
 
 
 def _cancel_some(context: ApplyContext, packed_job: bytes, position: bytes, limit: int) -> bool:

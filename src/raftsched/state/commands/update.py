@@ -69,7 +69,7 @@ def write_update(
     if not is_save:
         context.catalog.marks.note_reference_dropped()
         if changes_schedule:
-            schedule_records.forget_times(context.writer, packed_job)
+            schedule_records.mark_moved(context.writer, packed_job)
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, packed_job)
     # Before the schedule changes, the old schedule's due ticks fire or are recorded as skipped. A one-off job that
@@ -198,7 +198,7 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, packed_job, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
-    schedule_records.forget_times(context.writer, packed_job)
+    schedule_records.mark_moved(context.writer, packed_job)
     job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
     job_table.put(context.writer, packed_job, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:

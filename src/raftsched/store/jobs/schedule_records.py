@@ -119,10 +119,10 @@ def was_removed(reader: Reader, packed_job: bytes) -> bool:
     return reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE)) is not None
 
 
-def forget_times(writer: Writer, packed_job: bytes) -> None:
+def mark_moved(writer: Writer, packed_job: bytes) -> None:
     """Call it when anything but a save moves a job. The next save then compares its times with the job itself."""
     if stored := get(writer, packed_job):
-        (record := ScheduleRecord.FromString(stored)).ClearField("times")
+        (record := ScheduleRecord.FromString(stored)).was_moved = True
         writer.put(writer.tables.extras, key_of(packed_job), record.SerializeToString())
 
 

@@ -12,6 +12,7 @@ from raftsched.client import Client, ExecutionState, LimitScope, NodeTooOld, Wor
 from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.state.commands.cancelled_backlog import RECHECK_MS
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
 from tests.unit.api.support import Api, refused, running_api
 
@@ -157,6 +158,27 @@ async def test_an_edit_requests_a_sweep_only_if_it_may_leave_something_unused(
         api.core.apply(command_pb2.Command(sweep={"limit": 1_000}))
     await change(api, edit)
     assert api.core.machine.sweep_is_due() is is_due
+
+
+async def test_the_end_of_one_paused_run_lets_no_later_one_retry(api: Api) -> None:
+    await change(
+        api, save(interval={"every": {"seconds": 1}}, overlap="OVERLAP_POLICY_ALLOW", retry={"initial_backoff": {}})
+    )
+    session, leases, pause = api.core.open_session(), [], {"handler": "h", "name": "a", "paused": True}
+    for _ in range(2):
+        await change(api, pause | {"paused": False})
+        api.core.now_ms += 1_000
+        api.core.fire()
+        leases.append(api.core.lease(session))
+        api.core.started(leases[-1])
+        await change(api, pause)
+    api.core.succeed(leases[0])
+    for step_ms in (0, 100, RECHECK_MS):
+        api.core.now_ms += step_ms
+        api.core.apply(command_pb2.Command(tick={"limit": 100}))
+    api.core.fail(leases[1], permanent=False)
+    api.core.fire()
+    assert not api.core.lease(session).executions
 
 
 async def test_full_disks_refuse_only_new_schedules(api: Api) -> None:

@@ -158,7 +158,22 @@ def test_a_pause_by_name_ends_a_retry_that_an_operators_pause_has_left(cluster: 
     remind.recurring("a", every=HOUR).schedule("fails")
     cluster.advance(1.5 * HOUR)
     app.client.pause("remind@a")
-    assert (remind.pause("a"), hours(cluster, DAY)) == (True, [])
+    remind.recurring("a", every=HOUR, paused=True).schedule("fails")
+    assert hours(cluster, DAY) == []
+
+
+def test_a_pause_spares_an_operators_run(cluster: LocalCluster) -> None:
+    remind.recurring("a", cron="@yearly").schedule()
+    app.client.trigger("remind@a")
+    assert (remind.pause("a"), hours(cluster, DAY)) == (True, [0])
+
+
+def test_a_date_that_an_operator_has_run_early_does_not_run_again(cluster: LocalCluster) -> None:
+    once = remind.recurring("a", run_at=MONDAY + 9 * HOUR)
+    once.schedule()
+    app.client.reschedule("remind@a", MONDAY + HOUR)
+    assert hours(cluster, 2 * HOUR) == [1]
+    assert (once.schedule(), hours(cluster, DAY)) == (None, [])
 
 
 def test_a_run_that_saves_its_next_date_keeps_its_retries(cluster: LocalCluster) -> None:

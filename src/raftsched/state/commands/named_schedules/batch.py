@@ -267,11 +267,11 @@ class _Batch:
         if wanted and asked.action == ScheduleEdit.ACTION_REFRESH:
             return saving.refresh(context, packed_job, job_row, wanted) and self._record(edit, "job.update", packed_job)
         # The pause changes first. So no due tick fires for a save that pauses, and a resume skips only old ticks.
-        if switches := asked.HasField("paused") and asked.paused != saving.is_paused(context, packed_job, job_row):
+        if asked.HasField("paused") and asked.paused != saving.is_paused(context, packed_job, job_row):
             saving.pause(context, packed_job, job_row) if asked.paused else saving.resume(context, packed_job)
             self._record(edit, "job.pause" if asked.paused else "job.resume", packed_job)
-        # An operator's PauseJob has left the runs alone, so a pause by name ends them even then.
-        if asked.paused and (switches or not wanted):
+        # An operator's PauseJob has left the runs alone, so they end even if the job was paused already.
+        if asked.paused:
             outcome.leased += saving.stop_paused(context, packed_job)
         if wanted and saving.save(context, packed_job, wanted, before, asked.age_ms, outcome):
             self._record(edit, "job.update", packed_job)

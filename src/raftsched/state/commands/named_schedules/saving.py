@@ -143,7 +143,7 @@ def save(
         return False
     is_stale = new is None and command.changes_schedule and _is_stale(context, job_row, wanted.due_ms, age_ms)
     if command.changes_schedule:
-        has_start = _start_of(wanted)[:1] not in ("", "+")
+        has_start = _is_absolute(_start_of(wanted))
         keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or has_start)
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
@@ -224,14 +224,21 @@ def _set_timing(command: command_pb2.UpdateJob, wanted: Wanted, due_ms: int) -> 
 
 def _moves_date(job_row: bytes, wanted: Wanted, before: ScheduleRecord) -> bool:
     is_as_before = before.times.run == ScheduleRecord.FromString(wanted.record).times.run
-    return not is_as_before and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) != wanted.due_ms
+    may_differ = not is_as_before or _is_displaced(job_row, before)
+    return may_differ and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) != wanted.due_ms
+
+
+def _is_displaced(job_row: bytes, before: ScheduleRecord) -> bool:
+    """Whether the job still waits for another time than its last save has given it."""
+    return before.was_moved and job_row[rows.JOB_STATE] not in _FINISHED
 
 
 def _moves_interval(context: ApplyContext, job_row: bytes, wanted: Wanted, before: ScheduleRecord) -> bool:
     """Whether the save shifts the ticks of a job that has an interval, by another start."""
     every_ms, start = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms, _start_of(wanted)
     is_known = before.HasField("times")
-    if not every_ms or (is_known and before.times.start == start):
+    is_displaced = _is_displaced(job_row, before) and _is_absolute(start)
+    if not every_ms or (is_known and before.times.start == start and not is_displaced):
         return False
     tick_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
     has_other_ticks = wanted.due_ms > tick_ms or bool((tick_ms - wanted.due_ms) % every_ms)
@@ -246,6 +253,10 @@ def _moves_interval(context: ApplyContext, job_row: bytes, wanted: Wanted, befor
 
 def _start_of(wanted: Wanted) -> str:
     return ScheduleRecord.FromString(wanted.record).times.start
+
+
+def _is_absolute(asked_time: str) -> bool:
+    return asked_time[:1] not in ("", "+")
 
 
 def _allows_more_runs(context: ApplyContext, job_row: bytes, wanted: Wanted) -> bool:

@@ -143,12 +143,18 @@ def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
 
 
 def may_continue(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
-    """Whether an execution of a flagged job may be leased: a schedule's flow that has begun, or a later run."""
+    """Whether an execution of a flagged job may be leased.
+
+    That is so for a schedule's flow that has begun, and for a run after its resume. A pause also spares the runs that
+    an operator has requested.
+    """
     if is_cancelled(context, packed_job := execution_row[rows.EXECUTION_JOB]):
         return False
     if execution_key > (
         context.writer.get(context.tables.meta, meta_keys.META_CANCELLING + packed_job) or execution_key
     ):
+        return True
+    if rows.cause_of(execution_row) and not schedule_records.was_removed(context.writer, packed_job):
         return True
     execution = keys.unpack_id(execution_key)
     return bool(journals.of_execution(context.writer, execution) or families.of_execution(context.writer, execution))
