@@ -27,7 +27,7 @@ func TestAScheduleHasNeitherTheKeyNorTheTimingOfItsTask(t *testing.T) {
 	equal(t, second.NextRunTime.AsTime(), first.NextRunTime.AsTime())
 	equal(t, must(client.Get(ctx, first.JobId)).Priority, 5)
 	_, err := client.Schedule(ctx, task.Recurring("a", ""))
-	equal(t, err.(*Error).Field, "job.schedule")
+	equal(t, err.(*Error).Field, "job.cron")
 }
 
 // pagingNode records its requests. A removal has two pages, and the third request is refused.

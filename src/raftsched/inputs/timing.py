@@ -45,10 +45,9 @@ def first_run_ms(job: job_pb2.Job, now_ms: int) -> int | None:
     if schedule is None or schedule.every_ms:
         length_ms, interval = schedule.every_ms if schedule else interval_ms(job.interval), job.interval
         start_ms = bounded_ms(interval.start, "interval.start", now_ms) if interval.HasField("start") else None
-        first_ms, end_ms = (
-            first_interval_tick(length_ms, start_ms, now_ms),
-            interval_end_ms(interval, start_ms or 0, now_ms),
-        )
+        if start_ms is not None and interval.HasField("end") and interval.end.ToMilliseconds() <= start_ms:
+            raise InvalidField("not later than the start", field="interval.end")
+        first_ms, end_ms = first_interval_tick(length_ms, start_ms, now_ms), interval_end_ms(interval, 0, now_ms)
         ticks_ms = [] if 0 < end_ms <= first_ms else [first_ms, first_ms + length_ms]
     else:
         value = CronSchedule.of(schedule)

@@ -68,7 +68,7 @@ def check_change(change: OutgoingSchedule) -> None:
 
 
 def _first_run(job: job_pb2.Job) -> datetime | None:
-    time_ms = stand_in.current.now_ms() if stand_in.current else now_ms()
+    time_ms = ((stand_in.current and stand_in.current.now_ms) or now_ms)()
     try:
         first_ms = first_run_ms(job, time_ms)
     except node_errors.InvalidField as error:
@@ -133,10 +133,8 @@ def scope_of(row: Claimed) -> Scope:
         (change,) = request.changes
         name, action = f"{change.handler}@{change.name}", change.WhichOneof("action") or ""
     prefixes = [f"{request.namespace or 'default'} {name[:end]}" for end, one in enumerate(name, 1) if one == "/"]
-    own, probe = (
-        ((_REMOVED_PREFIX, prefixes[-1]), (_ENCLOSING, prefixes[-1]))
-        if action == "remove_all" and prefixes
-        else (own, own)
-    )
+    probe = own
+    if action == "remove_all" and prefixes:
+        own, probe = (_REMOVED_PREFIX, prefixes[-1]), (_ENCLOSING, prefixes[-1])
     marks = [own, *((_ENCLOSING, one) for one in prefixes)]
     return Scope(marks, [probe, *((_REMOVED_PREFIX, one) for one in prefixes)], own if action else None)

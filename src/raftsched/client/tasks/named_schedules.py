@@ -53,9 +53,9 @@ class OutgoingSchedule:
         """The name of the schedule's job, or the prefix of such names."""
         return f"{self.change.handler}@{self.change.name}"
 
-    def submit(self) -> job_pb2.ScheduleResult | None:
+    def submit(self, sender: Sender | None = None) -> job_pb2.ScheduleResult | None:
         """Makes the change and returns its result, or defers it and returns None."""
-        results = ScheduleBatch(self.origin, [self], self.request_id).submit(self.sender)
+        results = ScheduleBatch(self.origin, [self], self.request_id).submit(sender or self.sender)
         return results[0] if results else None
 
     async def asubmit(self) -> job_pb2.ScheduleResult | None:

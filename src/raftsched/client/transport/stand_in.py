@@ -18,8 +18,8 @@ class StandIn(NamedTuple):
     # The default timeout of `wait_result`, and the advice to append to its error when it times out.
     longest_wait_s: float
     wait_advice: str
-    # The cluster's simulated clock.
-    now_ms: Callable[[], int]
+    # The cluster's clock, if it is simulated.
+    now_ms: Callable[[], int] | None = None
 
 
 current: StandIn | None = None

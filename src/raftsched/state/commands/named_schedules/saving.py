@@ -34,6 +34,7 @@ from raftsched.store.jobs import declared_keys, job_table, payloads, schedule_re
 from raftsched.v1 import execution_pb2
 
 _FINISHED = (rows.JOB_COMPLETED, rows.JOB_FIRED)
+# The search for a schedule's last run passes over this many cancelled ones.
 _MAX_CANCELLED_RUNS = 10
 
 

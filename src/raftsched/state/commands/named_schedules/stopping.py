@@ -35,7 +35,7 @@ def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes)
         # Otherwise the job would not be cancelled, because the state of a fired one-off follows from its execution.
         job_table.put(context.writer, packed_job, job_row := rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if not (_has_unfinished_work(context, packed_job, job_row) or retiring_ids(context.writer, key)):
-        # There is nothing to wait for, which is the usual case, and costs a third as much.
+        # There is nothing to wait for, as is usual, so the job needs no retirement.
         retired.set_flag(context, packed_job, retirement_flags.PRUNED)
         cancellation.cancel_unstarted(context, cancellation.CancellableJob(packed_job, job_row, [], False))
         stop_runs(context, packed_job, job_row)
