@@ -82,7 +82,7 @@ class Model:
             self._schedules[change.name] = schedule
         else:
             if change.paused is not None:
-                self._set_paused(schedule, paused=change.paused)
+                self._set_paused(schedule, change.reminder or schedule.reminder, paused=change.paused)
             if change.reminder is not None:
                 self._save(schedule, change.reminder, release, written_ms)
         self._fire(schedule)
@@ -114,18 +114,20 @@ class Model:
             for name, one in sorted(self._schedules.items())
         ]
 
-    def _set_paused(self, schedule: _Schedule, *, paused: bool) -> None:
-        pauses, resumes, schedule.paused = paused and not schedule.paused, schedule.paused and not paused, paused
-        if pauses and schedule.runs and schedule.reminder.catch_up not in ("LATEST", "ALL"):
+    def _set_paused(self, schedule: _Schedule, saved: Reminder, *, paused: bool) -> None:
+        """The row that is `saved` says whether to catch up, except that a stored series with ALL always does."""
+        timing, policy = schedule.timing, schedule.reminder.catch_up
+        catches_up = saved.catch_up in ("LATEST", "ALL") or (policy == "ALL" and not isinstance(timing, Once))
+        resumes, schedule.paused = schedule.paused and not paused, paused
+        if paused and schedule.runs and not catches_up:
             schedule.runs.clear()
             self.reached.add("paused with a retry")
         if not resumes or schedule.next_ms is None or schedule.next_ms > self.now_ms:
             return
-        timing, policy = schedule.timing, schedule.reminder.catch_up
-        self.reached.add("caught up" if policy in ("LATEST", "ALL") else "skipped by a resume")
-        if policy not in ("LATEST", "ALL"):
+        self.reached.add("caught up" if catches_up else "skipped by a resume")
+        if not catches_up or (policy == "NONE" and not isinstance(timing, Once)):
             schedule.next_ms = None if isinstance(timing, Once) else timing.after(self.now_ms)
-        elif policy == "LATEST" and not isinstance(timing, Once):
+        elif policy != "ALL" and not isinstance(timing, Once):
             while (later_ms := timing.after(schedule.next_ms)) <= self.now_ms:
                 schedule.next_ms = later_ms
 
