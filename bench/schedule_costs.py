@@ -4,11 +4,13 @@
 
 * An import of --count schedules, and the same again, beside `create_many` of the same jobs on a node of its own.
 * Single calls beside sends, on the node with those schedules and 10,000 dead letters. They take turns in --rounds
-  rounds. Through the outbox, each has a transaction of its own in SQLite, and one relay then sends them all.
+  rounds. Through the outbox, each has a transaction of its own in SQLite, and a relay sends it at once.
+* The same with a backlog, which the relay sends together. These rows have no limit: a node creates jobs by columns,
+  but edits and removes schedules one by one.
 * The list of one user's two schedules, among 1,000 and among --count.
 
 Each row has the elapsed time and the node's CPU time for one item, and the same for the row that it is compared with.
-The exit code is 1 if a ratio exceeds its `limit`.
+The exit code is 1 if a ratio of either time exceeds its `limit`.
 """
 
 import argparse
@@ -18,8 +20,10 @@ import logging
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -130,15 +134,23 @@ def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[st
         "unschedule": lambda at: remind.unschedule(f"new-{at}/0"),
     }
     deferred: dict[str, Callable[[int], object]] = {
-        "outbox send": lambda at: committed(later.prepare(at)),
-        "outbox schedule": lambda at: committed(saved(at).prepare(at)),
-        "outbox unschedule": lambda at: committed(remind.prepare_unschedule(f"new-{at}/0")),
+        "send": lambda at: committed(later.prepare(at)),
+        "schedule": lambda at: committed(saved(at).prepare(at)),
+        "unschedule": lambda at: committed(remind.prepare_unschedule(f"new-{at}/0")),
     }
-    found: dict[str, list[dict[str, float]]] = {name: [] for name in direct | deferred}
+
+    def relayed(call: Callable[[int], object], at: int) -> None:
+        call(at)
+        relay.hand_over()
+
+    singly = direct | {f"outbox {name}": partial(relayed, call) for name, call in deferred.items()}
+    found: dict[str, list[dict[str, float]]] = defaultdict(list)
     for first in range(0, rounds * CALLS, CALLS):
-        for name, call in (direct | deferred).items():
-            numbers = range(first, first + CALLS)
-            found[name].append(meter.of_each(call, numbers, relay.hand_over if name in deferred else int))
+        numbers = range(first, first + CALLS)
+        for name, call in singly.items():
+            found[name].append(meter.of_each(call, numbers))
+        for name, call in deferred.items():
+            found[f"outbox backlog {name}"].append(meter.of_each(call, numbers, relay.hand_over))
     engine.dispose()
     return {name: {key: median(one[key] for one in runs) for key in runs[0]} for name, runs in found.items()}
 
@@ -159,8 +171,9 @@ def measure(directory: Path, count: int, rounds: int) -> list[dict[str, Any]]:
         ("import, unchanged", again, "create_many", plain, 2),
         *((name, single[name], "send", single["send"], 1.5) for name in ("schedule", "edit", "unschedule")),
         *(
-            (name, single[name], "outbox send", single["outbox send"], 1.5)
-            for name in ("outbox schedule", "outbox unschedule")
+            (f"{way} {name}", single[f"{way} {name}"], f"{way} send", single[f"{way} send"], limit)
+            for way, limit in (("outbox", 1.5), ("outbox backlog", None))
+            for name in ("schedule", "unschedule")
         ),
         ("list", many, "list among 1,000", few, 2),
     ]
@@ -181,7 +194,8 @@ def main() -> int:
     result = {"benchmark": "schedule_costs", **header, "count": arguments.count, "rows": rows}
     arguments.out.parent.mkdir(parents=True, exist_ok=True)
     arguments.out.write_text(json.dumps(result, indent=2) + "\n")
-    return any(row["cost"]["elapsed_us"] > row["limit"] * row["its_cost"]["elapsed_us"] for row in rows)
+    limited = [row for row in rows if row["limit"]]
+    return any(used > row["limit"] * row["its_cost"][name] for row in limited for name, used in row["cost"].items())
 
 
 if __name__ == "__main__":

@@ -314,9 +314,8 @@ class Relay:
         """Sends changes of named schedules, each after the earlier ones of its schedules."""
         before_id, handlers = claimed[-1].id, {row.handler for row in claimed}
         blocked: dict[Mark, RaftschedError] = {}
-        for wave in schedule_order.waves(
-            schedule_order.with_earlier(claimed, self._claimed_before(before_id, handlers))
-        ):
+        rows = schedule_order.with_earlier(claimed, partial(self._claimed_before, before_id, handlers))
+        for wave in schedule_order.waves(rows):
             set_aside = self._claimed_before(before_id, handlers, set_aside=True)
             for earlier, later_id in schedule_order.replaced(set_aside, wave):
                 if self._table.discard(earlier.id):

@@ -4,7 +4,7 @@ A row is sent only after the earlier rows that share a schedule with it, even if
 slow relay's repeat undoes nothing: the cluster recognizes it by its request id.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from raftsched.outbox.schedule_rows import Mark, Scope, is_schedule, scope_of
 from raftsched.outbox.table import Claimed
@@ -12,15 +12,22 @@ from raftsched.outbox.table import Claimed
 Scoped = tuple[Claimed, Scope]
 
 
-def with_earlier(claimed: Sequence[Claimed], waiting: Iterable[Claimed]) -> list[Scoped]:
-    """Returns the claimed rows, and those of the waiting ones that must precede them, by id."""
-    own_ids, marks, found = {row.id for row in claimed}, set[Mark](), []
-    others = (row for row in waiting if is_schedule(row) and row.id not in own_ids)
-    for row in sorted([*claimed, *others], key=lambda row: row.id, reverse=True):
-        if not marks.isdisjoint((scope := scope_of(row)).probes) or row.id in own_ids:
-            marks.update(scope.marks)
-            found.append((row, scope))
-    return found[::-1]
+def with_earlier(claimed: Sequence[Claimed], waiting: Callable[[], Iterable[Claimed]]) -> list[Scoped]:
+    """Returns the claimed rows, and those of the waiting ones that must precede them, by id.
+
+    Only these are kept in memory. A removal by prefix has predecessors of its own, so `waiting` is read again until it
+    adds nothing.
+    """
+    found: dict[int, Scoped] = {}
+    last_ids: dict[Mark, int] = {}
+    added = [(row, scope_of(row)) for row in claimed]
+    while added:
+        for row, scope in added:
+            found[row.id] = row, scope
+            last_ids.update({mark: max(row.id, last_ids.get(mark, 0)) for mark in scope.marks})
+        others = ((row, scope_of(row)) for row in waiting() if is_schedule(row) and row.id not in found)
+        added = [(row, scope) for row, scope in others if any(row.id < last_ids.get(one, 0) for one in scope.probes)]
+    return [found[row_id] for row_id in sorted(found)]
 
 
 def waves(rows: Sequence[Scoped]) -> list[list[Scoped]]:

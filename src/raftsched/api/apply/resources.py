@@ -88,7 +88,7 @@ class Resource:
     def _once(self, ctx: PlanContext) -> command_pb2.Once:
         asked = canonical_bytes(self.wanted) if self.path else b""
         fingerprint = keys.digest_key((ctx.owner.encode(), asked))[:FINGERPRINT_BYTES]
-        return command_pb2.Once(about=f"ensure/{self.key.hex()}", key=ctx.request_id, fingerprint=fingerprint)
+        return command_pb2.Once(about=declared_keys.about(self.key), key=ctx.request_id, fingerprint=fingerprint)
 
     def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
         """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.

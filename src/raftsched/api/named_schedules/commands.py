@@ -21,7 +21,6 @@ from raftsched.store.jobs import names as job_names
 from raftsched.v1 import job_pb2
 
 _NO_JOB = 0, None
-_REMOVALS = (ScheduleEdit.ACTION_REMOVE, ScheduleEdit.ACTION_REMOVE_ALL)
 
 
 class Portion(NamedTuple):
@@ -109,7 +108,7 @@ def read_applied(portions: Sequence[Portion], view: View, result: Result) -> lis
     names = {
         at: (namespace, edit.name)
         for at, (namespace, edit, found) in enumerate(applied)
-        if edit.action == ScheduleEdit.ACTION_SAVE or (found and edit.action not in _REMOVALS)
+        if edit.action == ScheduleEdit.ACTION_SAVE or (found and not edit.removes)
     }
     current = {at: job for at, job in zip(names, job_names.current_jobs(view, [*names.values()]), strict=True) if job}
     jobs: list[tuple[int, int | None]] = [_NO_JOB] * len(applied)

@@ -19,16 +19,16 @@ from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule, days_of_interval
 from raftsched.state.queries.jobs import find_job_by_name
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
-from raftsched.store import keys, rows
+from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import schedule_records
-from raftsched.store.jobs.retirement_flags import is_retired
 from raftsched.v1 import job_pb2
 
 TASK_VERSION_MAX_LENGTH = 64
 _OWN_SETTINGS_MAX_BYTES = 8_192
 _RUNS_MISSED_TICKS = (job_pb2.CATCH_UP_POLICY_LATEST, job_pb2.CATCH_UP_POLICY_ALL)
 _TIMINGS = ("cron", "interval", "run_at")
+_FIELDS_OF_SAVE = frozenset(("task_version", "own_settings", "age"))
 
 
 class Edit(NamedTuple):
@@ -45,6 +45,10 @@ class Edit(NamedTuple):
     run_ms: int | None = None
     after: bytes = b""
     expected: bytes = b""
+
+    @property
+    def removes(self) -> bool:
+        return self.action in (ScheduleEdit.ACTION_REMOVE, ScheduleEdit.ACTION_REMOVE_ALL)
 
 
 class Changes:
@@ -73,7 +77,8 @@ class Changes:
             except RaftschedError as error:
                 error.field = f"changes[{at}].{error.field}"
                 raise
-        # A retry has another `age`, so that is left out.
+        # The fingerprint only detects a reused request id. It leaves out `age` and the task's version, in which a retry
+        # by a relay or by the next deployment differs.
         actions = "".join([f"{one.action} {one.paused} {one.name}\n" for one in self.edits])
         self.fingerprint = keys.digest_key((actions.encode(), b"".join(self._hashed)))[:FINGERPRINT_BYTES]
 
@@ -82,7 +87,7 @@ class Changes:
         for at in self.relative:
             edit = self.edits[at]
             stored = find_job_by_name(view, self.namespace, edit.name)
-            if stored is None or stored.row.state == rows.JOB_CANCELLED or is_retired(view, keys.pack_id(stored.id)):
+            if stored is None or not schedule_records.is_present(view, keys.pack_id(stored.id), stored.row.state):
                 continue
             record = schedule_records.stored_or_implied(view, keys.pack_id(stored.id), edit.name, stored.profile)
             before, job = record.times if record.HasField("times") else None, job_pb2.Job.FromString(edit.job)
@@ -95,8 +100,12 @@ class Changes:
     def _edit_of(self, change: job_pb2.ScheduleChange, *, is_alone: bool) -> Edit:
         name, action = job_name(change.handler, change.name), change.WhichOneof("action")
         paused = change.paused if change.HasField("paused") else None
+        if change.page_token and action != "remove_all":
+            raise InvalidField("applies only to remove_all; leave it unset", field="page_token")
         if action == "save":
             return self._save(change, name, paused)
+        if of_save := _FIELDS_OF_SAVE.intersection(field.name for field, _ in change.ListFields()):
+            raise InvalidField("applies only to a save; leave it unset", field=min(of_save))
         if action is None and paused is not None:
             return Edit(ScheduleEdit.ACTION_UNSPECIFIED, name, paused)
         if action is None or not getattr(change, action):
@@ -167,6 +176,8 @@ def record_of(
     _, _, version, _ = task
     validate.check_text(version, TASK_VERSION_MAX_LENGTH, "task_version")
     validate.check_text(" ".join(own_settings), _OWN_SETTINGS_MAX_BYTES, "own_settings")
+    if own_settings and not version:
+        raise InvalidField("applies only together with task_version; give both or neither", field="own_settings")
     return ScheduleRecord(
         group=schedule_records.group_of(*task),
         times=None if times is None else AskedTimes.FromString(times),

@@ -10,7 +10,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import PAGE_SIZE_MAX
 from raftsched.state.queries.jobs import listed_record
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table, schedule_records
 from raftsched.store.jobs import names as job_names
@@ -33,8 +33,9 @@ class Walk:
         for position, name, packed_job in islice(self._names, _PAGE_MAX_NAMES):
             self._position = position
             job_row = job_table.get(view, packed_job) if name.startswith(self._prefix) else None
-            is_step = view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)) is not None
-            if job_row is not None and not is_step and schedule_records.is_present(view, packed_job, job_row):
+            if job_row is None or view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)):
+                continue
+            if schedule_records.is_present(view, packed_job, job_row[rows.JOB_STATE]):
                 yield packed_job, job_row
 
     def finish(self) -> str:

@@ -15,7 +15,7 @@ from raftsched.api.named_schedules.submitting import Submitter
 from raftsched.api.search.paging import page_size
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
-from raftsched.internal.v1.command_pb2 import Once, ScheduleEdit
+from raftsched.internal.v1.command_pb2 import Once
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.store.environment import View
@@ -23,7 +23,6 @@ from raftsched.store.jobs import declared_keys
 from raftsched.v1 import job_pb2
 
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
-_REMOVALS = (ScheduleEdit.ACTION_REMOVE, ScheduleEdit.ACTION_REMOVE_ALL)
 
 
 class NamedSchedules:
@@ -65,7 +64,7 @@ class NamedSchedules:
                     if next_ms is not None and not changes.omits_jobs:
                         time = result.next_run_time
                         time.seconds, time.nanos = next_ms // 1000, next_ms % 1000 * 1_000_000
-                    elif edit.action in _REMOVALS:
+                    elif edit.removes:
                         result.removed, result.next_page_token = found, listing.token_of(outcome.after)
                 if (error := outcome.error) is not None:
                     if error.field != "request_id":

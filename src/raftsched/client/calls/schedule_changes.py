@@ -7,6 +7,7 @@ from contextlib import suppress
 from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobNotFound, NodeTooOld, RaftschedError
+from raftsched.client.messages.convert_schedules import is_interval
 from raftsched.client.transport import request_ids
 from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.common.schedule_owners import application_of
@@ -51,7 +52,7 @@ async def _change_one(client: ClientPart, request: job_pb2.ChangeSchedulesReques
 def _as_apply(request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool) -> apply_pb2.ApplyRequest | None:
     (change,) = request.changes
     job, name = change.save, f"{change.handler}@{change.name}"
-    is_zoned_interval = job.cron.time_zone and job.cron.expression.lstrip().lower().startswith(("@every", "rate"))
+    is_zoned_interval = job.cron.time_zone and is_interval(job.cron.expression)
     recurs = job.HasField("interval") or (job.HasField("cron") and not is_zoned_interval)
     if change.HasField("paused") or not (change.remove or recurs):
         return None

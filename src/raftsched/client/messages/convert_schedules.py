@@ -81,8 +81,11 @@ def zoned_interval(every: timedelta | float) -> str:
 
 def lacks_time_zone(spec: values.JobSpec) -> bool:
     """Whether the spec has a `cron` without a time zone. `@every` and `rate()` need none, so they do not count."""
-    is_cron = isinstance(spec.cron, str) and not spec.cron.lstrip().lower().startswith(("@every", "rate"))
-    return is_cron and not spec.time_zone
+    return isinstance(spec.cron, str) and not is_interval(spec.cron) and not spec.time_zone
+
+
+def is_interval(expression: str) -> bool:
+    return expression.lstrip().lower().startswith(("@every", "rate"))
 
 
 def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:

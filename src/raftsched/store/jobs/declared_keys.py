@@ -119,6 +119,10 @@ def triggered(command: command_pb2.TriggerWorkflow) -> bytes:
     return keys.digest_key(part.encode() for part in parts)
 
 
+def about(declaration_key: bytes) -> str:
+    """Returns the `Once.about` of the requests that change the declared resource."""
+    return f"ensure/{declaration_key.hex()}"
+
+
 def about_job(namespace: str, name: str) -> str:
-    """Returns the `Once.about` of the requests that change the job with this name."""
-    return f"ensure/{declaration(RESOURCE_KIND_JOB, namespace, name).hex()}"
+    return about(declaration(RESOURCE_KIND_JOB, namespace, name))

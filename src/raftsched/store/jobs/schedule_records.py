@@ -59,9 +59,9 @@ def get(reader: Reader, packed_job: bytes) -> bytes:
     return reader.get(reader.tables.extras, key_of(packed_job)) or b""
 
 
-def is_present(reader: Reader, packed_job: bytes, job_row: bytes) -> bool:
+def is_present(reader: Reader, packed_job: bytes, job_state: int) -> bool:
     """Whether the job that has a schedule's name counts as that schedule. A finished one does, until it is removed."""
-    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and not retirement_flags.is_retired(reader, packed_job)
+    return job_state != rows.JOB_CANCELLED and not retirement_flags.is_retired(reader, packed_job)
 
 
 def is_saved_by_name(reader: Reader, packed_job: bytes, namespace: str, name: str) -> bool:

@@ -243,7 +243,8 @@ class _Batch:
                 raise NameTaken(message, field="name", job_id=str(job))
             return None
         (job_row,) = job_table.get_all(context.writer, [packed_job])
-        return (packed_job, job_row) if schedule_records.is_present(context.writer, packed_job, job_row) else None
+        is_present = schedule_records.is_present(context.writer, packed_job, job_row[rows.JOB_STATE])
+        return (packed_job, job_row) if is_present else None
 
     def _edit_stored(self, edit: _Edit, outcome: ScheduleOutcome) -> bool:
         context, asked = self._context, edit.asked
