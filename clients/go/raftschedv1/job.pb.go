@@ -4945,7 +4945,7 @@ type ScheduleChange struct {
 	// for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.
 	TaskVersion string   `protobuf:"bytes,7,opt,name=task_version,json=taskVersion,proto3" json:"task_version,omitempty"`
 	OwnSettings []string `protobuf:"bytes,8,rep,name=own_settings,json=ownSettings,proto3" json:"own_settings,omitempty"`
-	// For `save`: how long the change has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.
+	// For `save` or a resume: how long it has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.
 	Age *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
 	// For `remove_all`: ScheduleResult.next_page_token.
 	PageToken     string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`

@@ -115,7 +115,8 @@ def request_of(row: Claimed) -> job_pb2.ChangeSchedulesRequest | apply_pb2.Apply
         (change,) = request.changes
     except (DecodeError, ValueError):
         raise InvalidField("these bytes are not the change of a schedule", field="job") from None
-    if change.save.HasField("run_at"):
+    is_resume = not (change.WhichOneof("action") or change.paused)
+    if is_resume or change.save.HasField("run_at"):
         change.age.FromMilliseconds(max(0, now_ms() - row.written_ms))
     return request
 

@@ -260,7 +260,7 @@ COMMENTS = {
     'raftsched.v1.ScheduleChange.remove_all': 'Removes every schedule whose name begins with `name`, which must end in "/". It must be the request\'s only change.',
     'raftsched.v1.ScheduleChange.paused': 'When unset, a new schedule is active, and an existing one stays as it is. A pause ends its runs like `remove`, and a resumed schedule begins with its next tick. Neither happens if the schedule was saved with the `catch_up` policy LATEST or ALL.',
     'raftsched.v1.ScheduleChange.task_version': 'For `save`, if the job has settings from a task: TaskSettings.version, and the settings that the schedule has set for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.',
-    'raftsched.v1.ScheduleChange.age': 'For `save`: how long the change has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.',
+    'raftsched.v1.ScheduleChange.age': 'For `save` or a resume: how long it has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.',
     'raftsched.v1.ScheduleChange.page_token': 'For `remove_all`: ScheduleResult.next_page_token.',
     'raftsched.v1.ChangeSchedulesRequest.namespace': '"default" when empty.',
     'raftsched.v1.ChangeSchedulesRequest.changes': '1–10,000.',

@@ -1,10 +1,10 @@
-"""Which waiting rows a relay sends before the changes of named schedules that it has claimed."""
+"""What a relay sends for the changes of named schedules that have waited, and in which order."""
 
 import random
 
 from raftsched.client import Worker
 from raftsched.outbox.schedule_order import with_earlier
-from raftsched.outbox.schedule_rows import schedule_rows
+from raftsched.outbox.schedule_rows import request_of, schedule_rows
 from raftsched.outbox.table import Claimed
 
 app = Worker()
@@ -36,3 +36,9 @@ def test_exactly_the_rows_that_share_a_schedule_come_first_also_through_a_remova
                 needed.add(at)
         found = with_earlier([rows[at] for at in claimed], rows.copy)
         assert [row for row, _ in found] == [rows[at] for at in sorted(needed)], (names, claimed)
+
+
+def test_a_resume_says_how_long_it_has_waited() -> None:
+    (resume,) = schedule_rows([remind.prepare_resume("a")], None)
+    row = row_of(1, "a")._replace(job=resume["job"], written_ms=resume["written_ms"] - 60_000)
+    assert request_of(row).changes[0].age.seconds >= 60

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from raftsched.api.apply.differences import difference
 from raftsched.api.audit.actions import ensured_record
+from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
@@ -21,7 +22,7 @@ from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.state.rules.executions.unfinished import is_unstarted
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View, level_of
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
@@ -210,8 +211,9 @@ class Plan:
         """
         declared, result = self.declared, self.result
         if ctx.owner and ctx.owner != declared.owner:
-            namespace, _, application = declared.owner.partition("/")
-            if declared.owner and not ctx.take_over:
+            owner = declared.owner or _owner_of_schedule(ctx.view, declared)
+            namespace, _, application = owner.partition("/")
+            if owner not in ("", ctx.owner) and not ctx.take_over:
                 message = f"{declared.name!r} belongs to the application {application!r} of namespace {namespace!r}"
                 raise OwnedByOther(message, field="name", application=application, namespace=namespace)
             if result.outcome != apply_pb2.ENSURE_OUTCOME_CREATED:
@@ -256,3 +258,9 @@ def within(path: str, *, instead_of: str = "") -> Iterator[None]:
     except RaftschedError as error:
         error.field = f"{path}.{error.field.removeprefix(instead_of).lstrip('.')}".strip(".")
         raise
+
+
+def _owner_of_schedule(view: View, declared: command_pb2.Declaration) -> str:
+    """Returns the owner that a named schedule has below level 7, if the job is one. That keeps deployments off it."""
+    is_schedule = declared.kind == apply_pb2.RESOURCE_KIND_JOB and schedule_records.get(view, keys.pack_id(declared.id))
+    return f"{declared.namespace}/{application_of(declared.name)}" if is_schedule else ""

@@ -28,7 +28,6 @@ TASK_VERSION_MAX_LENGTH = 64
 _OWN_SETTINGS_MAX_BYTES = 8_192
 _RUNS_MISSED_TICKS = (job_pb2.CATCH_UP_POLICY_LATEST, job_pb2.CATCH_UP_POLICY_ALL)
 _TIMINGS = ("cron", "interval", "run_at")
-_FIELDS_OF_SAVE = frozenset(("task_version", "own_settings", "age"))
 
 
 class Edit(NamedTuple):
@@ -104,10 +103,13 @@ class Changes:
             raise InvalidField("applies only to remove_all; leave it unset", field="page_token")
         if action == "save":
             return self._save(change, name, paused)
-        if of_save := _FIELDS_OF_SAVE.intersection(field.name for field, _ in change.ListFields()):
-            raise InvalidField("applies only to a save; leave it unset", field=min(of_save))
+        if change.task_version or change.own_settings:
+            field = "task_version" if change.task_version else "own_settings"
+            raise InvalidField("applies only to a save; leave it unset", field=field)
+        if change.HasField("age") and (action or paused):
+            raise InvalidField("applies only to a save or a resume; leave it unset", field="age")
         if action is None and paused is not None:
-            return Edit(ScheduleEdit.ACTION_UNSPECIFIED, name, paused)
+            return Edit(ScheduleEdit.ACTION_UNSPECIFIED, name, paused, age_ms=max(0, change.age.ToMilliseconds()))
         if action is None or not getattr(change, action):
             raise InvalidField("unset; give save, paused, or true for remove or remove_all", field=action or "save")
         if paused is not None:

@@ -71,8 +71,8 @@ def resume(
 ) -> None:
     """Let a paused job fire again.
 
-    The job's catch-up policy decides which missed occurrences run. A job that is not paused stays unchanged. A job that
-    will never run again cannot be resumed.
+    The job's catch-up policy decides which missed occurrences run; by default, a recurring named schedule runs none. A
+    job that is not paused stays unchanged. A job that will never run again cannot be resumed.
 
     With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
     bulk`.

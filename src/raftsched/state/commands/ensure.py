@@ -8,6 +8,7 @@ rules/replacement/.
 
 from collections.abc import Callable, Container, Sequence
 
+from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import (
@@ -27,7 +28,7 @@ from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, task_versions
+from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, schedule_records, task_versions
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
 from raftsched.store.jobs.names import current_job
 from raftsched.v1 import apply_pb2
@@ -87,6 +88,9 @@ def ensure_with(
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
         retired.clear_flag(context, declared.id)
+        if declared.owner and not is_named_schedule(declared.name, declared.owner):
+            # A named schedule that an application takes over is no longer one.
+            schedule_records.forget(context.writer, keys.pack_id(declared.id))
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):

@@ -2,7 +2,7 @@
 
 A paused job fires nothing, and its overlap queue (occurrences that wait for the previous run to finish) starts nothing.
 After a resume, the job's catch-up policy decides which of the missed ticks run. A named schedule runs none of them,
-unless it has asked for that.
+unless it has asked for that. But ResumeJob runs a missed single date, which no later tick would replace.
 
 A job's predecessors are the jobs that it replaced under the same name. They may still have runs left, so a pause
 extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing.py.
@@ -61,8 +61,10 @@ def _release_replaced(context: ApplyContext, packed_job: bytes) -> None:
         overlap.resume_completed(context, earlier)
 
 
-def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
+def resume_job(context: ApplyContext, command: command_pb2.ResumeJob, *, skips_date_until_ms: int = -1) -> JobChanged:
     """Resumes a paused job. The next Fire command decides which missed occurrences run.
+
+    A named schedule that `skips_missed_ticks` skips a single date only if it is no later than `skips_date_until_ms`.
 
     Does nothing for a job that is not paused and can still run. Raises JobNotFound, or JobStateForbids if the job will
     not run again, for example because it is cancelled or has been replaced.
@@ -84,7 +86,9 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         _resume_dependent(context, packed_job, job_row)
         return JobChanged(command.job)
-    if skips_missed_ticks(context, packed_job, job_row):
+    is_one_off = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
+    keeps_date = is_one_off and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) > skips_date_until_ms
+    if not keeps_date and skips_missed_ticks(context, packed_job, job_row):
         job_row = schedule_end.pass_missed_ticks(context, packed_job, job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
             return JobChanged(command.job)

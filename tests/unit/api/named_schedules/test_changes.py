@@ -258,3 +258,17 @@ async def test_below_level_7_the_sdk_makes_the_calls_of_0_6(tmp_path: Path) -> N
         raise_level(api)
         await first.aschedule()
         assert await stored(api) == {}
+
+
+async def test_a_batch_takes_the_same_saves_for_changes_as_single_calls_do(api: Api) -> None:
+    others = [{}, {"payload": b"x"}, {"labels": {"a": "b"}}, {"priority": 3}, {"interval": {"every": {"seconds": 60}}}]
+    edits = [save(**one) for one in others] + [save() | {"paused": True}, save() | {"paused": False}]
+    for way in ("alone", "batch"):
+        await change(api, *(save(f"{way}/{at}") for at in range(len(edits))))
+    before = [one.etag for one in (await api.jobs.ListSchedules(job_pb2.ListSchedulesRequest(handler="h"))).jobs]
+    for at, edit in enumerate(edits):
+        await change(api, edit | {"name": f"alone/{at}"})
+    await change(api, *(edit | {"name": f"batch/{at}"} for at, edit in enumerate(edits)))
+    after = (await api.jobs.ListSchedules(job_pb2.ListSchedulesRequest(handler="h"))).jobs
+    is_changed = [job.etag != etag or job.HasField("pause_time") for job, etag in zip(after, before, strict=True)]
+    assert is_changed == 2 * [False, True, True, True, True, True, False]

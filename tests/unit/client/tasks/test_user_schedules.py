@@ -90,6 +90,40 @@ def test_a_resume_runs_what_was_missed_only_on_request(cluster: LocalCluster, ti
     assert hours(cluster, DAY) == ran
 
 
+def test_an_operators_resume_runs_a_single_date_that_fell_into_the_pause(cluster: LocalCluster) -> None:
+    remind.recurring("a", run_at=MONDAY + HOUR).schedule()
+    app.client.pause("remind@a")
+    cluster.advance(2 * HOUR)
+    app.client.resume("remind@a")
+    assert hours(cluster, DAY) == [2]
+
+
+@pytest.mark.parametrize(("waited", "ran"), [(HOUR / 2, []), (HOUR * 1.5, [2])])
+@pytest.mark.parametrize("saves", [False, True])
+def test_a_resume_that_has_waited_skips_only_a_date_before_its_commit(
+    cluster: LocalCluster, waited: timedelta, ran: list[int], saves: bool
+) -> None:
+    remind.recurring("a", run_at=MONDAY + HOUR, paused=True).schedule()
+    cluster.advance(2 * HOUR)
+    resume = (
+        remind.recurring("a", run_at=MONDAY + HOUR, paused=False).prepare() if saves else remind.prepare_resume("a")
+    )
+    resume.change.age.FromTimedelta(waited)
+    resume.submit()
+    assert hours(cluster, DAY) == ran
+
+
+@pytest.mark.usefixtures("cluster")
+def test_a_deployment_gets_a_schedule_only_by_taking_it_over() -> None:
+    remind.recurring("a", every=DAY).schedule()
+    jobs = [JobSpec("remind", name="remind@a", every=HOUR)]
+    with pytest.raises(OwnedByOther):
+        app.client.apply(jobs, application="files")
+    app.client.apply(jobs, application="files", take_over=True)
+    with pytest.raises(OwnedByOther):
+        remind.recurring("a", every=DAY).schedule()
+
+
 def test_a_single_date_runs_once_for_each_new_date_even_after_retention(cluster: LocalCluster) -> None:
     def save(hour: int) -> list[float]:
         remind.recurring("a", run_at=MONDAY + hour * HOUR, time_zone="Asia/Tokyo").schedule()

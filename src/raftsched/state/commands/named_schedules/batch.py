@@ -269,7 +269,10 @@ class _Batch:
             return saving.refresh(context, packed_job, job_row, wanted) and self._record(edit, "job.update", packed_job)
         # The pause changes first. So no due tick fires for a save that pauses, and a resume skips only old ticks.
         if asked.HasField("paused") and asked.paused != saving.is_paused(context, packed_job, job_row):
-            saving.pause(context, packed_job, job_row) if asked.paused else saving.resume(context, packed_job)
+            if asked.paused:
+                saving.pause(context, packed_job, job_row)
+            else:
+                saving.resume(context, packed_job, asked.age_ms)
             self._record(edit, "job.pause" if asked.paused else "job.resume", packed_job)
         # An operator's PauseJob has left the runs alone, so they end even if the job was paused already.
         if asked.paused:

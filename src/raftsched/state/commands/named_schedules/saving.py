@@ -112,8 +112,10 @@ def stop_paused(context: ApplyContext, packed_job: bytes) -> list[CancelNeedsWor
     return stopping.stop_unfinished(context, packed_job, job_row)
 
 
-def resume(context: ApplyContext, packed_job: bytes) -> None:
-    resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(packed_job)))
+def resume(context: ApplyContext, packed_job: bytes, age_ms: int) -> None:
+    """A single date that has passed while the resume waited in an outbox still runs."""
+    command = command_pb2.ResumeJob(job=keys.unpack_id(packed_job))
+    resume_job(context, command, skips_date_until_ms=context.now_ms - age_ms)
 
 
 def refresh(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted: Wanted) -> bool:
