@@ -8,24 +8,22 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, compress, repeat, starmap, takewhile
+from itertools import compress, repeat, starmap
 from operator import is_, is_not, itemgetter, lt
 from typing import Any, cast
 
 import lmdb
 
 from raftsched.store.checksums.layout import (
-    ABOVE_ALL_KEYS,
     CHUNK_BYTES,
     STORED_CHUNK_BYTES,
     RowCodec,
     seeds,
-    try_as_single_chunks,
     value_bytes,
 )
 from raftsched.store.files.large_values import LargeValueCursor
 
-_KEY, _VALUE, _ROW, _IS_INTACT = itemgetter(0), itemgetter(1), itemgetter(0, 1), itemgetter(2)
+_KEY, _VALUE = itemgetter(0), itemgetter(1)
 _OUT_OF_ORDER = "is near keys that are out of order"
 
 
@@ -63,11 +61,11 @@ class CheckedCursor:
         return False
 
     def set_range(self, key: bytes) -> bool:
-        if (following := self._find(key)) == key != b"":
-            return True
-        # A second search may take another path, and meet a corrupt key, even one that equals `following`.
-        if (self._verified_key() if self._cursor.set_range(key) else b"") != following:
-            raise self._codec.error(key, _OUT_OF_ORDER)
+        if (following := self._find(key)) != key:
+            # It steps back to the verified row. A second search could take another path, and meet a corrupt key.
+            _ = self._cursor.next() if self.key() else self._cursor.first()
+            if self.key() != following:
+                raise self._codec.error(key, _OUT_OF_ORDER)
         return following != b""
 
     def verify_gap(self, absent: bytes) -> bytes:
@@ -77,7 +75,7 @@ class CheckedCursor:
         return following
 
     def _find(self, key: bytes) -> bytes:
-        """Returns the first key from `key` on, or b"". The cursor stays there only if that is `key` itself."""
+        """Returns the first key from `key` on, or b"". Unless that is `key`, the cursor ends on the row before it."""
         cursor = self._cursor
         following = self._verified_key() if cursor.set_range(key) else b""
         if following != key:
@@ -162,8 +160,8 @@ class CheckedCursor:
     def get_each(self, wanted: Iterable[bytes]) -> list[bytes | None]:
         keys = [*wanted]
         stored = self._large.get_each(keys) if self._large else [*map(self._cursor.get, keys)]
-        if None not in stored:
-            return [*self._codec.decode_all(keys, cast("list[bytes]", stored))]
+        if all(stored) or None not in stored:
+            return cast("list[bytes | None]", self._codec.decode_all(keys, cast("list[bytes]", stored)))
         self.verify_gaps(compress(keys, map(is_, stored, repeat(None))))
         return self._decode_some(keys, stored)
 
@@ -198,16 +196,9 @@ class CheckedCursor:
         return self._rows(self._cursor.iterprev, keys=keys, values=values)
 
     def _rows(self, iterate: Callable[..., Iterator[Any]], *, keys: bool, values: bool) -> Iterator[Any]:
-        read = (self.item if keys else self.value) if values else self._verified_key
-        if self._large is not None or self._codec.end != ABOVE_ALL_KEYS or self._codec.exempt:
+        if self._large is not None:
+            read = (self.item if keys else self.value) if values else self._verified_key
             return (read() for _ in iterate(values=False))
-        pick = (_ROW if keys else _VALUE) if values else _KEY
-        return chain.from_iterable(self._runs(try_as_single_chunks(iterate()), pick, read))
-
-    def _runs(self, tried: Iterator[Any], pick: Callable[[Any], Any], read: Callable[[], Any]) -> Iterator[Any]:
-        """Yields runs of small, intact rows, which take no Python code. `read` handles each row between two runs."""
-        while True:
-            yield map(pick, takewhile(_IS_INTACT, tried))
-            if not self.key():
-                return
-            yield (read(),)
+        decode = self._codec.decode
+        verified = ((key, decode(key, stored)) for key, stored in iterate())
+        return verified if keys and values else map(_VALUE if values else _KEY, verified)

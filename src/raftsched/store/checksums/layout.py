@@ -6,10 +6,10 @@ A value is cut into chunks, so that a part of it can be verified without reading
 and so is an empty value. A checksum is the XXH32 of the row's key and the chunk, which changes with any single bit.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import chain, tee
-from operator import add, itemgetter
+from itertools import chain
+from operator import add, eq, itemgetter
 
 import lmdb
 from xxhash import xxh32_digest
@@ -22,8 +22,8 @@ STORED_CHUNK_BYTES = 4_080
 CHUNK_BYTES = STORED_CHUNK_BYTES - CHECKSUM_BYTES
 ABOVE_ALL_KEYS = b"\xff" * (MAX_KEY_BYTES + 1)
 
-_KEY, _STORED = itemgetter(0), itemgetter(1)
-_CHUNK, _CHECKSUM = itemgetter(slice(-CHECKSUM_BYTES)), itemgetter(slice(-CHECKSUM_BYTES, None))
+_CHUNK_PART, _CHECKSUM_PART = slice(-CHECKSUM_BYTES), slice(-CHECKSUM_BYTES, None)
+_CHUNK, _CHECKSUM = itemgetter(_CHUNK_PART), itemgetter(_CHECKSUM_PART)
 # An error shows only so much of a key: enough for an id, but not for a name, which may be confidential.
 _SHOWN_KEY_BYTES = 8
 
@@ -45,15 +45,6 @@ def split(stored: bytes) -> tuple[list[bytes], list[bytes]]:
     return [*map(_CHUNK, parts)], [*map(_CHECKSUM, parts)]
 
 
-def try_as_single_chunks(stored_rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Yields each row's key and value, and whether the row is one intact chunk. It never reads ahead."""
-    for_keys, for_values, for_checksums = tee(stored_rows, 3)
-    keys, hashed_keys = tee(map(_KEY, for_keys))
-    values, hashed_values = tee(map(_CHUNK, map(_STORED, for_values)))
-    checksums = map(xxh32_digest, map(add, hashed_keys, hashed_values))
-    return zip(keys, values, map(bytes.endswith, map(_STORED, for_checksums), checksums), strict=False)
-
-
 @dataclass(frozen=True, slots=True)
 class RowCodec:
     """Encodes and decodes the rows of one table. Those with keys below `end` have checksums, unless they are `exempt`.
@@ -69,7 +60,7 @@ class RowCodec:
         return key < self.end and key not in self.exempt
 
     def encode(self, key: bytes, value: bytes) -> bytes:
-        if key >= self.end or key in self.exempt:
+        if key >= self.end or (self.exempt and key in self.exempt):
             return value
         if len(value) <= CHUNK_BYTES:
             return value + xxh32_digest(key + value)
@@ -89,11 +80,11 @@ class RowCodec:
         return zip(keys, stored, strict=True)
 
     def decode(self, key: bytes, stored: bytes) -> bytes:
-        if key >= self.end or key in self.exempt:
+        if key >= self.end or (self.exempt and key in self.exempt):
             return stored
         if len(stored) > STORED_CHUNK_BYTES:
             return self.decode_chunks(key, stored, seeds(len(stored)))
-        if xxh32_digest(key + (value := stored[:-CHECKSUM_BYTES])) != stored[-CHECKSUM_BYTES:]:
+        if xxh32_digest(key + (value := stored[_CHUNK_PART])) != stored[_CHECKSUM_PART]:
             raise self.error(key)
         return value
 
@@ -107,7 +98,7 @@ class RowCodec:
     def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes]) -> list[bytes]:
         if self.end == ABOVE_ALL_KEYS and not self.exempt and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
             values = [*map(_CHUNK, stored)]
-            if False not in map(bytes.endswith, stored, map(xxh32_digest, map(add, keys, values))):
+            if all(map(eq, stored, map(add, values, map(xxh32_digest, map(add, keys, values))))):
                 return values
         return [*map(self.decode, keys, stored)]
 
