@@ -190,21 +190,22 @@ class Candidates:
         self.lane_ids = [*chain(*own)]
         entries = [*chain(*map(dict.values, own))]
         # For each lane: the position of its tenant in `tenants`, and of its window in `windows`.
-        self.tenant_at = arrays.id_range(0, len(own)).repeat([*map(len, own)])
+        self.tenant_at = arrays.id_range(0, len(own)).repeat(np.fromiter(map(len, own), np.int64, len(own)))
         self.window_at = arrays.id_range(0, len(windows)).repeat([len(one.tenants) for one in windows])[self.tenant_at]
         groups = {group.keyless_lane: group.packed_ids for one in windows for group in one.ready.groups.values()}
         handlers, namespaces, fifo = arrays.unpack(b"".join(map(groups.__getitem__, self.lane_ids))).reshape(-1, 3).T
         packed = np.fromiter(entries, object, len(entries)) if np.count_nonzero(fifo) else np.empty(len(fifo), object)
         tenants = [queue.tenant for queue in self.tenants]
         has_weights = allowance.weights or allowance.has_default
+        weights = arrays.ints([*map(allowance.weight, tenants)]) if has_weights else np.ones(len(tenants), np.int64)
         oldest = arrays.ints(np.frombuffer(b"".join(map(_FIRST_ENTRY, entries)), ENTRY)["execution"])
         # The position in `lane_ids`, whose order differs between replicas.
-        self.id_at = ordered(self.tenant_at, oldest - oldest.min())
+        self.id_at = ordered(self.tenant_at, oldest - arrays.smallest(oldest))
         self.lanes = Lanes(
             queue=arrays.ints([window.ready.queue for window in windows])[self.window_at],
             rank=arrays.ints([window.rank for window in windows])[self.window_at],
-            tenant=arrays.ints(tenants)[self.tenant_at],
-            weight=arrays.ints([*map(allowance.weight, tenants)] if has_weights else [1] * len(own))[self.tenant_at],
+            tenant=np.fromiter(tenants, np.int64, len(tenants))[self.tenant_at],
+            weight=weights[self.tenant_at],
             handler=handlers[self.id_at],
             namespace=namespaces[self.id_at],
             ready=np.fromiter(map(len, entries), np.int64, len(entries))[self.id_at] // ENTRY_BYTES,

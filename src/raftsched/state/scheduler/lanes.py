@@ -126,6 +126,15 @@ def contains(entries: Entries, execution: int) -> bool:
     return oldest(entries[start : start + ENTRY_BYTES]) == execution
 
 
+def split(entries: Entries, size_bytes: int) -> tuple[Entries, Entries]:
+    """Returns the oldest entries, and the rest of the lane. A long lane is changed in place."""
+    taken = entries[:size_bytes]
+    if isinstance(entries, bytes):
+        return taken, entries[size_bytes:]
+    del entries[:size_bytes]
+    return taken, entries
+
+
 def merged(entries: Entries, more: bytes, dtype: np.dtype[np.void] = ENTRY) -> Entries:
     """Returns the lane with further entries, each at the place of its id. A long lane is changed in place.
 

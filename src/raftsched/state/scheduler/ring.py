@@ -1,12 +1,15 @@
 """A sorted set of numbers that is traversed in a circle."""
 
 from bisect import bisect_left, bisect_right, insort
-from itertools import chain
+from collections.abc import Collection
+from itertools import chain, filterfalse
 
 from raftsched.state.scheduler.acyclic import untrack
 
 # A chunk that grows beyond this is split, so that a change never moves more items.
 CHUNK = 2_048
+# A single change costs as much as visiting this many members.
+_VISITS_PER_SEARCH = 10
 
 
 def order_after(position: int, number: int) -> tuple[bool, int]:
@@ -72,6 +75,27 @@ class Ring:
             del chunk[:half]
             self._chunks = (*self._chunks[:at], front, *self._chunks[at:])
             self._bounds = (*self._bounds[:at], front[-1], *self._bounds[at:])
+
+    def add_all(self, numbers: Collection[int]) -> None:
+        """Adds distinct numbers that are not members."""
+        if self._is_worth_rebuilding(len(numbers)) and self.size + len(numbers) <= CHUNK:
+            self._last += numbers
+            self._last.sort()
+            self.size = len(self._last)
+        else:
+            for number in numbers:
+                self.add(number)
+
+    def remove_all(self, members: set[int]) -> None:
+        if self._is_worth_rebuilding(len(members)):
+            self._last[:] = filterfalse(members.__contains__, self._last)
+            self.size = len(self._last)
+        else:
+            for member in members:
+                self.remove(member)
+
+    def _is_worth_rebuilding(self, changes: int) -> bool:
+        return not self._chunks and self.size <= _VISITS_PER_SEARCH * changes
 
     def remove(self, member: int) -> None:
         self.size -= 1

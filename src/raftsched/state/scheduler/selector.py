@@ -1,6 +1,6 @@
 """Chooses the executions of one lease, and takes them out of their lanes. The package's docstring has the steps."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 import numpy as np
@@ -81,8 +81,10 @@ class Selector:
     def _candidates(self, windows: list[Window]) -> Candidates:
         return Candidates(windows, self._allowance)
 
-    def _popper(self, ready: TenantQueues) -> Callable[[TenantQueue, LaneGroup, int, int], Entries]:
-        return ready.pop
+    def _pop_each(
+        self, ready: TenantQueues, queues: list[TenantQueue], lanes: Iterable[int], counts: list[int]
+    ) -> list[Entries]:
+        return ready.pop_each(queues, lanes, counts)
 
     def _windows(self) -> list[Window]:
         """Returns a window with one tenant for each priority that can give an execution."""
@@ -175,10 +177,9 @@ class Selector:
         (served,), popped = counts.nonzero(), list[Entries]()
         for start, stop in arrays.runs(found.window_at[served]):
             own, ready = served[start:stop], found.windows[found.window_at[served[start]]].ready
-            lanes = [*map(found.lane_ids.__getitem__, found.id_at[own].tolist())]
-            queues = map(found.tenants.__getitem__, found.tenant_at[own].tolist())
-            groups = map({group.keyless_lane: group for group in ready.groups.values()}.__getitem__, lanes)
-            popped += map(self._popper(ready), queues, groups, lanes, counts[own].tolist())
+            lanes = map(found.lane_ids.__getitem__, found.id_at[own].tolist())
+            queues = [*map(found.tenants.__getitem__, found.tenant_at[own].tolist())]
+            popped += self._pop_each(ready, queues, lanes, counts[own].tolist())
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:
             return self._fit_keys(found, entries, owners, limits)

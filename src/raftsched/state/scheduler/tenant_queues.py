@@ -6,8 +6,9 @@ Invariant: a lease skips only what it could not have taken anyway. So a replica 
 less, grants the same leases.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import filterfalse, repeat
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
@@ -54,6 +55,14 @@ class LaneGroup:
     namespace_id: int = 0
     packed_ids: bytes = b""
 
+    def index(self, tenants: list[int]) -> None:
+        """Notes tenants that have a lane of this lane group."""
+        room = max(0, MOST_ON_DEMAND - len(self.unsorted_tenants))
+        self.unsorted_tenants.update(tenants[:room])
+        for tenant in tenants[room:]:
+            if tenant not in self.unsorted_tenants and tenant not in self.tenants:
+                self.tenants.add(tenant)
+
 
 class TenantQueue:
     """The lanes of one tenant. A lane is *open* unless it is throttled.
@@ -61,18 +70,21 @@ class TenantQueue:
     Invariant: no field, and no field of a LaneGroup, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
     """
 
-    __slots__ = ("is_throttled", "lanes", "open_counts", "open_size", "tenant", "throttled_lanes")
+    __slots__ = ("is_throttled", "lanes", "open_counts", "tenant", "throttled_lanes")
 
     def __init__(self, tenant: int) -> None:
         self.tenant = tenant
         # By lane id. No lane is empty.
         self.lanes: dict[int, Entries] = {}
-        # The number of open lanes, and the ids of the others; None if there is none.
-        self.open_size = 0
+        # The ids of the lanes that are not open; None if there is none.
         self.throttled_lanes: Ring | None = None
         # The number of executions in the open lanes, by lane group. Holds no zeros. None until it is first needed.
         self.open_counts: dict[LaneGroup, int] | None = None
         self.is_throttled = False
+
+    @property
+    def open_size(self) -> int:
+        return len(self.lanes) - (self.throttled_lanes.size if self.throttled_lanes else 0)
 
     def is_open(self, lane: int) -> bool:
         return lane in self.lanes and lane not in (self.throttled_lanes or ())
@@ -146,14 +158,16 @@ class TenantQueues:
     def add(self, runs: Runs) -> None:
         group = self.groups.get(runs.group) or self._add_group(runs.group)
         group.count += runs.size
-        tenants, keyless, long_bytes = self.tenants, group.keyless_lane, min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
-        for tenant, key, more in zip(runs.tenants, runs.keys, runs.entries, strict=True):
-            queue, lane = tenants.get(tenant) or self._add_tenant(tenant), keyless | key if key else keyless
-            is_new = (entries := queue.lanes.get(lane)) is None
-            if entries is None:
-                entries = more
-                self._open(queue, group, lane)
-            elif entries[-ENTRY_BYTES:] < more:
+        if new := dict.fromkeys(filterfalse(self.tenants.__contains__, runs.tenants)):
+            self._add_tenants(new)
+        lane_ids = runs.lane_ids() if any(runs.keys) else repeat(group.keyless_lane)
+        queues, long_bytes = map(self.tenants.__getitem__, runs.tenants), min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        for queue, lane, more in zip(queues, lane_ids, runs.entries, strict=False):
+            if queue.throttled_lanes or queue.open_counts is not None:
+                self._count_arrival(queue, group, lane, len(more) // ENTRY_BYTES)
+            if lane not in queue.lanes:
+                entries: Entries = more
+            elif (entries := queue.lanes[lane])[-ENTRY_BYTES:] < more:
                 entries += more
             else:
                 entries = lanes.merged(entries, more)
@@ -162,10 +176,16 @@ class TenantQueues:
                 if len(entries) >= lanes.FULL * ENTRY_BYTES:
                     self._full.add((queue, lane))
             queue.lanes[lane] = entries
-            if not is_new and queue.throttled_lanes and lane in queue.throttled_lanes:
-                group.throttled_count += len(more) // ENTRY_BYTES
-            elif queue.open_counts is not None:
-                self._count_open(queue, group, len(more) // ENTRY_BYTES)
+        group.index(runs.tenants)
+
+    def _count_arrival(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> None:
+        """Accounts for executions that are about to join a tenant who has met a limit."""
+        if lane in (queue.throttled_lanes or ()):
+            group.throttled_count += count
+            return
+        if not queue.open_size and not queue.is_throttled:
+            self.open_tenants.add(queue.tenant)
+        self._count_open(queue, group, count)
 
     def _add_group(self, group_id: int) -> LaneGroup:
         group = self.groups[group_id] = self._new_group(group_id)
@@ -173,30 +193,42 @@ class TenantQueues:
         self._foreign.clear()
         return group
 
-    def _add_tenant(self, tenant: int) -> TenantQueue:
-        queue = self.tenants[tenant] = self._tenant_type(tenant)
+    def _add_tenants(self, tenants: Collection[int]) -> None:
+        """Adds empty tenant queues, each of which must get an open lane next."""
+        queues = [*map(self._tenant_type, tenants)]
+        self.tenants.update(zip(tenants, queues, strict=True))
+        self.open_tenants.add_all(tenants)
         if len(self.tenants) > MOST_TRACKED:
             untrack(self.tenants)
-            queue.untrack()
-        return queue
+            for queue in queues[MOST_TRACKED - len(self.tenants) :]:
+                queue.untrack()
 
-    def pop(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
-        """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
-        entries, size = queue.lanes[lane], count * ENTRY_BYTES
-        group.count -= count
-        if queue.open_counts is not None:
-            self._count_open(queue, group, -count)
-        if self._full and len(entries) - size < lanes.FULL * ENTRY_BYTES:
-            self._full.discard((queue, lane))
-        if len(entries) == size:
-            self._drop(queue, group, lane)
-            return entries
-        taken = entries[:size]
-        if isinstance(entries, bytes):
-            queue.lanes[lane] = entries[size:]
-        else:
-            del entries[:size]
-        return taken
+    def pop_each(self, queues: Sequence[TenantQueue], lane_ids: Iterable[int], counts: Iterable[int]) -> list[Entries]:
+        """Removes and returns the oldest entries of open lanes of unthrottled tenants. No count exceeds its lane."""
+        popped, groups = [], {group.keyless_lane: group for group in self.groups.values()}
+        for queue, lane, count in zip(queues, lane_ids, counts, strict=True):
+            entries, group = queue.lanes[lane], groups[lane]
+            group.count -= count
+            if queue.open_counts is not None:
+                self._count_open(queue, group, -count)
+            if len(entries) > count * ENTRY_BYTES:
+                entries, queue.lanes[lane] = lanes.split(entries, count * ENTRY_BYTES)
+            else:
+                del queue.lanes[lane]
+                if group.tenants.size and queue.tenant in group.tenants:
+                    group.tenants.remove(queue.tenant)
+            popped.append(entries)
+        closed = {own.tenant for own in queues if not own.lanes or (own.throttled_lanes and not own.open_size)}
+        self.open_tenants.remove_all(closed)
+        for tenant in closed:
+            if not self.tenants[tenant].lanes:
+                del self.tenants[tenant]
+        for lane in [lane for lane, group in groups.items() if not group.count]:
+            self._forget_group(lane >> KEY_BITS)
+        if self._full:
+            least_bytes = lanes.FULL * ENTRY_BYTES
+            self._full -= {(own, lane) for own, lane in self._full if len(own.lanes.get(lane, b"")) < least_bytes}
+        return popped
 
     def remove(self, tenant: int, lane: int, unwanted: bytes) -> bytes:
         """Removes executions from any position of a lane, and returns their entries. Raises ImpossibleState."""
@@ -235,16 +267,12 @@ class TenantQueues:
         self._foreign.clear()
 
     def _open(self, queue: TenantQueue, group: LaneGroup, _lane: int, /) -> None:
+        """Call it before a throttled lane opens, and `_close` after a lane has closed."""
         if not queue.open_size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
-        queue.open_size += 1
-        if len(group.unsorted_tenants) < MOST_ON_DEMAND:
-            group.unsorted_tenants.add(queue.tenant)
-        elif queue.tenant not in group.unsorted_tenants and queue.tenant not in group.tenants:
-            group.tenants.add(queue.tenant)
+        group.index([queue.tenant])
 
     def _close(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
-        queue.open_size -= 1
         if group.tenants.size and not queue.has_open(lane >> KEY_BITS) and queue.tenant in group.tenants:
             group.tenants.remove(queue.tenant)
         if not queue.open_size and not queue.is_throttled:

@@ -7,9 +7,9 @@ throttled if its key is exhausted, or is shared by many tenants.
 from collections.abc import Callable, Mapping
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.scheduler import tenant_queues
+from raftsched.state.scheduler import lanes, tenant_queues
 from raftsched.state.scheduler.acyclic import untrack
-from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK, Runs
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Runs
 from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 from raftsched.state.scheduler.tenant_queues import MOST_TRACKED, LaneGroup, TenantQueue, TenantQueues
@@ -85,13 +85,27 @@ class KeyedTenantQueues(TenantQueues):
         return count
 
     def add(self, runs: Runs) -> None:
-        each = zip(runs.tenants, runs.lane_ids(), strict=True) if any(runs.keys) else ()
+        each = zip(runs.tenants, runs.lane_ids(), strict=True)
         new = [
             (tenant, lane) for tenant, lane in each if not (own := self.tenants.get(tenant)) or lane not in own.lanes
         ]
         super().add(runs)
-        for tenant, lane in new if self.groups[runs.group].concurrency_limit else ():
+        for tenant, lane in new:
+            open_lanes(self.tenants[tenant]).add(lane)
+        for tenant, lane in new if any(runs.keys) and self.groups[runs.group].concurrency_limit else ():
             self._add_keyed(self.tenants[tenant], self.groups[runs.group], lane, lane & KEY_MASK)
+
+    def pop(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
+        """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
+        taken, queue.lanes[lane] = lanes.split(queue.lanes[lane], count * ENTRY_BYTES)
+        group.count -= count
+        if queue.open_counts is not None:
+            self._count_open(queue, group, -count)
+        if len(queue.lanes[lane]) < lanes.FULL * ENTRY_BYTES:
+            self._full.discard((queue, lane))
+        if not queue.lanes[lane]:
+            self._drop(queue, group, lane)
+        return taken
 
     def _add_keyed(self, queue: TenantQueue, group: LaneGroup, lane: int, key: int) -> None:
         """Accounts for a new, open lane that has a concurrency key."""

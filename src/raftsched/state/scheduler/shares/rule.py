@@ -94,7 +94,7 @@ def _winners(members: Members, shares: Ints, may_prefetch: Mask, bids: Ints, wan
     held = np.minimum(members.held[owner] + number, np.where(may_prefetch, whole, _NEVER)[owner])
     stage = held // members.weight[owner] if True in (members.weight > 1).tobytes() else held
     stage = stage + (held >= whole[owner]) + (held >= np.where(may_prefetch, _NEVER, -(-shares // WHOLE))[owner])
-    keys = _combined(parent * (stage.max() + 1) + stage, members.used[owner] + number * members.step[owner])
+    keys = _combined(parent * (arrays.largest(stage) + 1) + stage, members.used[owner] + number * members.step[owner])
     return arrays.ints(np.bincount(owner[_is_among_lowest(keys, parent, wanted)], minlength=len(bids)))
 
 
@@ -117,7 +117,7 @@ def ordered(major: Ints, minor: Ints) -> Ints:
 
 def _combined(major: Ints, minor: Ints) -> Ints:
     """Returns one key that sorts like two non-negative keys."""
-    minor_bits = int(minor.max()).bit_length()
-    if int(major.max()).bit_length() + minor_bits > _KEY_BITS:
+    minor_bits = arrays.largest(minor).bit_length()
+    if arrays.largest(major).bit_length() + minor_bits > _KEY_BITS:
         minor, minor_bits = np.sort(minor).searchsorted(minor), len(minor).bit_length()
     return major << minor_bits | minor

@@ -41,7 +41,7 @@ class _Tier:
         if len(self.parent) == len(wanted):
             return np.minimum(supply, wanted)
         used, step = self.lead - self.head_start, self.cost // self.weight
-        columns = self.weight, self.most_share, supply, self.held, self.running, used - used.min(), step
+        columns = self.weight, self.most_share, supply, self.held, self.running, used - arrays.smallest(used), step
         members = Members(self.parent, *columns, may_be_long=(self.cost >= _GUESS) & (self.rows[:, SAMPLES] == 0))
         if ties is None:
             return rule.divide(members, wanted, slots_per_lease)
@@ -168,8 +168,8 @@ class Division:
         tenants.cost = _cost_or(tenants.rows, np.minimum.reduceat(tier.cost, firsts))
         # Of two equal tenants, the one with the older execution wins. But a handler without any slot goes first, or a
         # schedule would wait for the whole of a batch that has a tenant for each job.
-        ages = lanes.oldest - lanes.oldest.min()
-        ties = np.minimum.reduceat(ages + (ages.max() + 1) * self._handler_turns(), firsts)
+        ages = lanes.oldest - arrays.smallest(lanes.oldest)
+        ties = np.minimum.reduceat(ages + (arrays.largest(ages) + 1) * self._handler_turns(), firsts)
         granted = tenants.divide(np.add.reduceat(supply, firsts), granted[present], self._slots_per_lease, ties)
         return tier.divide(supply, granted, self._slots_per_lease)
 
