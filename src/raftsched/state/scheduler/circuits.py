@@ -5,6 +5,7 @@ rules/circuits/ decides when they open and close. A lease takes a token, and pro
 
 from collections.abc import Container, Iterable, Iterator, Mapping
 from heapq import nsmallest
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -128,9 +129,12 @@ class Circuits:
         """Yields the `wanted` slots of circuits that cover any of the items, narrowest first, with their positions."""
         kinds = {*self.kinds, *(Scope.of(slot).kind for slot in self.switched)}
         for kind in [*filter(kinds.__contains__, scopes.KINDS)]:
-            slots = scopes.slots_by_id(kind, columns, ids := scopes.ids_of(kind, columns))
-            if any(map(wanted.__contains__, slots.values())):
-                yield from ((slots[one], own) for one, own in arrays.positions_by_value(ids) if slots[one] in wanted)
+            order = arrays.stable_order(ids := scopes.ids_of(kind, columns))
+            bounds = [*arrays.run_starts(ids[order]).tolist(), len(order)]
+            slots = scopes.slots_at(kind, columns, order[bounds[:-1]])
+            for slot, (start, stop) in zip(slots, pairwise(bounds), strict=True):
+                if slot in wanted:
+                    yield slot, order[start:stop]
 
     def are_switched(self, records: Records) -> Mask:
         """Returns which READY records are under a circuit in `switched`."""

@@ -55,6 +55,11 @@ def ids_of(kind: int, columns: Columns) -> Ints:
 
 def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
     """Returns the slot for each distinct result of `ids_of`."""
-    samples, at = arrays.last_positions(ids), KINDS.index(kind)
-    lanes = (columns(name)[samples].tolist() for name in ("queue", "tenant", "handler", "namespace"))
-    return {one: slots[at] for one, slots in zip(ids[samples].tolist(), map(slots_over, *lanes), strict=True)}
+    samples = arrays.last_positions(ids)
+    return dict(zip(ids[samples].tolist(), slots_at(kind, columns, samples), strict=True))
+
+
+def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:
+    """Returns the slots of the scopes of this kind that cover the items at these positions."""
+    names = zip(*(columns(name)[positions].tolist() for name in Scope._fields), strict=True)
+    return [~((queue << 96 | space << 64 | handler << 32 | tenant) & kind) for queue, space, handler, tenant in names]

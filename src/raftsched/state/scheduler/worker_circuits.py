@@ -30,17 +30,16 @@ class Index(Generic[T]):
 
     def put(self, session: int, pool: HandlerPool, value: T | None) -> None:
         """Sets a value. None removes it."""
-        sessions, pools = self.by_pool.setdefault(pool, {}), self.by_session.setdefault(session, {})
-        self.count += (value is not None) - (session in sessions)
+        is_present = session in self.by_pool.get(pool, ())
+        self.count += (value is not None) - is_present
         if value is not None:
-            sessions[session] = pools[pool] = value
-            return
-        sessions.pop(session, None)
-        pools.pop(pool, None)
-        if not sessions:
-            del self.by_pool[pool]
-        if not pools:
-            del self.by_session[session]
+            self.by_pool.setdefault(pool, {})[session] = self.by_session.setdefault(session, {})[pool] = value
+        elif is_present:
+            del self.by_pool[pool][session], self.by_session[session][pool]
+            if not self.by_pool[pool]:
+                del self.by_pool[pool]
+            if not self.by_session[session]:
+                del self.by_session[session]
 
 
 class WorkerCircuits:

@@ -58,17 +58,18 @@ def note_failures(
     outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
     attempts = streaks.attempts_of(ended, columns)
     changed, spared, counts = dict[int, Circuit](), [], [*map(may_be_outage, profiles, details)]
-    refund_probes(context, ended.where(~np.array(counts)))
+    if not all(counts):
+        refund_probes(context, ended.where(~np.array(counts)))
     for at, (attempt, profile, failure) in enumerate(zip(attempts, profiles, details, strict=True)):
         is_explained, is_spared = is_ejected[at], False
         slots = scopes.slots_over(profile.queue, tenants[at], profile.handler, profile.namespace)
-        for kind, slot in zip(scopes.KINDS, slots, strict=True) if counts[at] else ():
-            circuit = changed.get(slot) or circuits.by_slot.get(slot)
+        for kind in kinds if counts[at] else ():
+            circuit = changed.get(slot := slots[scopes.KINDS.index(kind)]) or circuits.by_slot.get(slot)
             is_open = bool(circuit and circuit.opened_ms)
-            if kind not in kinds or (not is_open and (is_explained or outweighed[kind][at])):
+            if not is_open and (is_explained or outweighed[kind][at]):
                 continue
             may_pace = kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)
-            if (has_breaker := limits.has_breaker(slot)) or may_pace:
+            if (has_breaker := bool(limits.breakers) and limits.has_breaker(slot)) or may_pace:
                 circuit = changed[slot] = circuit or Circuit()
                 leased = limits.leased(handler_slot(profile.handler)) + len(ended)
                 circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)

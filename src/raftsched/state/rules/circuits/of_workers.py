@@ -50,8 +50,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
     columns = context.catalog.columns(ended["profile"])
     profiles, sessions = columns.settings(), ended["session"].tolist()
     pools = [HandlerPool(one.source.queue, one.source.handler) for one in profiles]
-    succeeded = np.concatenate([ended.ids[:0], *(_circuit_ids(context, one) for one in context.succeeded)])
-    outweighed = streaks.outweighed(settings, _circuit_ids(context, ended), succeeded)
+    outweighed = _outweighed(context, ended)
     changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), dict[HandlerPool, set[int]]()
     for at, attempt in enumerate(streaks.attempts_of(ended, columns)):
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
@@ -90,11 +89,12 @@ def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     """Counts successes for their own workers, and as evidence against the others."""
     workers, started_ms, sessions = context.worker_circuits, streaks.starts_ms(succeeded), succeeded["session"]
     for pool, in_pool in _by_pool(context, context.catalog.columns(succeeded["profile"])):
-        for session, own in arrays.positions_by_value(sessions[in_pool]):
-            if circuit := workers.all.get(session, pool):
-                _add_successes(context, session, pool, circuit, started_ms[in_pool[own]])
+        by_session = sessions[in_pool]
+        for session in sorted(workers.all.by_pool[pool].keys() & by_session.tolist()):
+            own_ms = started_ms[in_pool[by_session == session]]
+            _add_successes(context, session, pool, workers.all.by_pool[pool][session], own_ms)
         for session, circuit in _doubted(context, pool):
-            elsewhere = int(np.count_nonzero(sessions[in_pool] != session))
+            elsewhere = int(np.count_nonzero(by_session != session))
             _await_successes(context, session, pool, circuit, max(0, circuit.awaited_successes - elsewhere))
 
 
@@ -209,11 +209,11 @@ def _add_successes(context: ApplyContext, session: int, pool: HandlerPool, circu
 
 def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, age_ms: int) -> None:
     """Counts the unfinished attempts that were leased during the streak, and have this age, as successes."""
+    blocks = lease_blocks.newest(context, session, leased_ms=range(circuit.began_ms, context.now_ms - age_ms + 1))
     leased_ms = [
         block.leased_ms
-        for block in lease_blocks.newest(context, session)
-        if circuit.began_ms <= block.leased_ms <= context.now_ms - age_ms
-        and any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
+        for block in blocks
+        if any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
     ]
     if leased_ms:
         _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
@@ -233,6 +233,13 @@ def _await_successes(context: ApplyContext, session: int, pool: HandlerPool, cir
         if not (count or circuit.opened_ms):
             circuit.false_alarms = circuit.trial_successes = 0
         context.worker_circuits.put(session, pool, circuit)
+
+
+def _outweighed(context: ApplyContext, failed: ExecutionBatch) -> list[bool]:
+    if not context.succeeded:
+        return [False] * len(failed)
+    succeeded = np.concatenate([_circuit_ids(context, one) for one in context.succeeded])
+    return streaks.outweighed(context.circuit_settings, _circuit_ids(context, failed), succeeded)
 
 
 def _circuit_ids(context: ApplyContext, ended: ExecutionBatch) -> Ints:

@@ -3,7 +3,7 @@
 A successful attempt needs no record, because it is always the last attempt and the execution's row describes it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import pairwise
 
 import numpy as np
@@ -69,8 +69,13 @@ def _make_room_among_interrupted(context: ApplyContext, execution_key: bytes) ->
             context.writer.delete(table, keys.attempt(execution_key, tokens[-1]))
 
 
-def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, error_class: str) -> None:
-    """Records failed attempts. `failed` has the executions in order of id, as they are after the failure."""
+def record_failed(
+    context: ApplyContext, failed: ExecutionBatch, outcome: int, error_class: str, first_tries: Container[int]
+) -> None:
+    """Records failed attempts. `failed` has the executions in order of id, as they are after the failure.
+
+    Those in `first_tries` have no earlier record.
+    """
     event_counters.attempts_ended(context, failed, outcome)
     chunks, tokens, sessions = shared_attempts.chunks_of(failed), failed["token"], failed["session"].tolist()
     commons = {
@@ -90,16 +95,22 @@ def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, e
         else:
             singles.setdefault(sessions[start], []).extend(range(start, stop))
     for session, positions in singles.items():
-        record_each(context, failed.take(arrays.ints(positions)).items(), commons[session])
+        record_each(context, failed.take(arrays.ints(positions)).items(), commons[session], first_tries)
 
 
-def record_each(context: ApplyContext, failed: Sequence[tuple[bytes, bytes]], common: attempt_rows.AttemptRow) -> None:
+def record_each(
+    context: ApplyContext,
+    failed: Sequence[tuple[bytes, bytes]],
+    common: attempt_rows.AttemptRow,
+    first_tries: Container[int] = (),
+) -> None:
     """Writes a row for the attempt of each execution, given as its key and its row from after the failure."""
     names = rows.pack_text(common.worker) + rows.pack_text(common.error_class)
     for execution_key, execution_row in failed:
         key = execution_key + execution_row[rows.EXECUTION_TOKEN]
         context.writer.put(context.tables.attempts, key, attempt_rows.pack_failed(execution_row, common.outcome, names))
-        drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
+        if int.from_bytes(execution_key) not in first_tries:
+            drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
 
 
 def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:

@@ -65,9 +65,11 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
     }
     failed = ended.changed(failures=ended["failures"] + 1, tails=tails)
     context.queues.count_block(Flow.FAILED, context.catalog.columns(failed["profile"]).counts)
+    # An earlier attempt has left a tail, or a count of lost leases.
+    first_tries = set(ended.ids[ended["lost_leases"] == 0].tolist()).difference(ended.tails)
     for classes, positions in grouped([tuple(detail.classes) for detail in details], range(len(details))):
         alike = failed if len(positions) == len(failed) else failed.take(arrays.ints(positions))
-        attempts.record_failed(context, alike, failures.outcome_of(classes), classes[0] if classes else "")
+        attempts.record_failed(context, alike, failures.outcome_of(classes), classes[0] if classes else "", first_tries)
     if retried := failed.where(is_retried):
         # The attempts ended without crashing their workers, so the executions are no longer suspects.
         waiting = retried.changed(status=ExecutionState.FAILED, suspicion=suspicion.NONE)

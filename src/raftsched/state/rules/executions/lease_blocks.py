@@ -29,15 +29,18 @@ class NewLeaseBlock(NamedTuple):
     part: slice
 
 
-def newest(context: ApplyContext, session: int, count: int = _SAMPLED_BLOCKS) -> list[rows.LeaseRow]:
-    """Returns a session's newest blocks, as a sample of what it runs."""
+def newest(
+    context: ApplyContext, session: int, count: int = _SAMPLED_BLOCKS, leased_ms: range = range(keys.MAX_MS + 1)
+) -> list[rows.LeaseRow]:
+    """Returns those of a session's newest blocks that were leased at these times, as a sample of what it runs."""
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
     has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
     blocks = []
     for key, value in islice(cursor.iterprev(), count) if has_row else ():
         if not key.startswith(prefix):
             break
-        blocks.append(rows.LeaseRow.unpack(value))
+        if rows.LEASE_HEAD.unpack_from(value)[0] in leased_ms:
+            blocks.append(rows.LeaseRow.unpack(value))
     return blocks
 
 
