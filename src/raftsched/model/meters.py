@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 OTHER = "other"
 # A series is dropped after this long without an observation. It is long enough for a daily job to keep its series.
 IDLE_MS = 26 * 3_600_000
+_PRUNED_EVERY_MS = IDLE_MS // 100
 
 DISK_BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0)
 
@@ -16,10 +17,10 @@ Labels = tuple[str, ...]
 class Series:
     """The observations of one label set. `buckets` has a count for each bound, and one for larger values."""
 
-    __slots__ = ("bounds", "buckets", "first_ms", "last_ms", "sum")
+    __slots__ = ("_bounds_ms", "bounds", "buckets", "first_ms", "last_ms", "sum")
 
     def __init__(self, bounds: Sequence[float] = (), last_ms: int = 0) -> None:
-        self.bounds = bounds
+        self.bounds, self._bounds_ms = bounds, [bound_s * 1000 for bound_s in bounds]
         self.buckets = [0] * (len(bounds) + 1)
         self.sum = 0.0
         self.first_ms = self.last_ms = last_ms
@@ -33,13 +34,12 @@ class Series:
 
     def observe_sorted_ms(self, values_ms: Sequence[int]) -> None:
         """Observes ascending durations, in a series of seconds."""
-        start, count = 0, len(values_ms)
-        for bucket, bound_s in enumerate(self.bounds):
-            if start < count and values_ms[start] <= bound_s * 1000:
-                stop = bisect_right(values_ms, bound_s * 1000, start)
-                self.buckets[bucket] += stop - start
-                start = stop
-        self.buckets[-1] += count - start
+        start, count, bounds_ms = 0, len(values_ms), self._bounds_ms
+        while start < count:
+            bucket = bisect_left(bounds_ms, values_ms[start])
+            stop = bisect_right(values_ms, bounds_ms[bucket], start) if bucket < len(bounds_ms) else count
+            self.buckets[bucket] += stop - start
+            start = stop
         self.sum += sum(values_ms) / 1000
 
 
@@ -52,20 +52,19 @@ class Meter:
 
     def __init__(self, *, most: int, names: int, bounds: Sequence[float] = ()) -> None:
         self._most = most
-        self._names = names
+        self._names, self._others = names, (OTHER,) * names
         self._bounds = bounds
         self._series: dict[Labels, Series] = {}
         self._pruned_ms = 0
 
     def of(self, labels: Labels, now_ms: int) -> Series:
         """Returns the series for the labels, creating it if necessary, and records that it is in use."""
-        if abs(now_ms - self._pruned_ms) > IDLE_MS // 100:
+        if abs(now_ms - self._pruned_ms) > _PRUNED_EVERY_MS:
             self._series, self._pruned_ms = self.read(now_ms), now_ms
-        if labels not in self._series and len(self._series) >= self._most:
-            labels = (OTHER,) * self._names + labels[self._names :]
-        if labels not in self._series:
-            self._series[labels] = Series(self._bounds, now_ms)
-        series = self._series[labels]
+        if (series := self._series.get(labels)) is None:
+            if len(self._series) >= self._most:
+                labels = self._others + labels[self._names :]
+            series = self._series.get(labels) or self._series.setdefault(labels, Series(self._bounds, now_ms))
         series.last_ms = now_ms
         return series
 

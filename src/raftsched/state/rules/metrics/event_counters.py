@@ -6,16 +6,18 @@ therefore the cluster's total.
 
 import itertools
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable
 from operator import attrgetter
 
 import numpy as np
 
 from raftsched.model.meters import OTHER
+from raftsched.model.sums import sums
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.memory.profile_columns import ProfileColumns, Traits
+from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.store import arrays, id_columns, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
@@ -25,6 +27,8 @@ from raftsched.v1 import execution_pb2
 
 _OUTCOMES = {status: status.name.lower() for status in ExecutionState}
 _FAILURES = ("failed", "timed_out")
+# Times and durations of 250 years fit into this many bits with their sign.
+_VALUE_BITS = 44
 
 
 def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
@@ -34,10 +38,14 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """
     fresh = taken.where(taken.records["token"] == 0)
     columns = context.catalog.columns(fresh["profile"])
-    for traits, waits_ms in _sorted_by_traits(columns, np.maximum(context.now_ms - _due_ms(fresh, columns), 0)):
-        context.job_metrics.start_delays.of((traits.source.queue,), context.now_ms).observe_sorted_ms(waits_ms)
-        context.job_metrics.timings.waits.observe(traits.source.queue, context.now_ms, waits_ms)
-        context.job_metrics.timings.handlers.waited(traits.source, context.now_ms, waits_ms)
+    metrics, now_ms, by_queue = context.job_metrics, context.now_ms, defaultdict[str, list[int]](list)
+    for source, waits_ms in _sorted_by_source(columns, np.maximum(now_ms - _due_ms(fresh, columns), 0)):
+        metrics.timings.handlers.waited(source, now_ms, waits_ms)
+        by_queue[source.queue] += waits_ms
+    for queue, waits_ms in by_queue.items():
+        waits_ms.sort()
+        metrics.start_delays.of((queue,), now_ms).observe_sorted_ms(waits_ms)
+        metrics.timings.waits.observe(queue, now_ms, waits_ms)
 
 
 def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
@@ -56,18 +64,19 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     return np.where(causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
-def _sorted_by_traits(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, list[int]]]:
-    """Yields each of the distinct traits with the values of its executions, in ascending order. May reorder `values`.
+def _sorted_by_source(columns: ProfileColumns, values_ms: Ints) -> list[tuple[Source, list[int]]]:
+    """Returns the source of each of the distinct traits, with the values of its executions in ascending order.
 
     *Traits* are the job settings that many executions share, such as the queue (state/memory/profile_columns.py).
     """
-    numbers, start, counts = itertools.count(), 0, columns.counts
-    if len(counts) > 1:
-        values = values[columns.each(lambda _: next(numbers)).argsort()]
-    for traits, count in counts.items():
-        (own := values[start : start + count]).sort()
-        yield traits, own.tolist()
-        start += count
+    if len(values_ms) > 1:
+        # One sort serves all traits. A value beyond the limits keeps its sign, and stays implausibly large.
+        numbers, half = itertools.count(), 1 << _VALUE_BITS - 1
+        combined = columns.each(lambda _: next(numbers) << _VALUE_BITS | half) + values_ms.clip(-half, half - 1)
+        combined.sort()
+        values_ms = (combined & 2 * half - 1) - half
+    listed, start = values_ms.tolist(), 0
+    return [(traits.source, listed[start : (start := start + count)]) for traits, count in columns.counts.items()]
 
 
 def succeeded(context: ApplyContext, ended: ExecutionBatch) -> None:
@@ -84,8 +93,7 @@ def attempts_ended(context: ApplyContext, ended: ExecutionBatch, outcome: int) -
 
 def _runs_ended(context: ApplyContext, ended: ExecutionBatch, outcome: str, started_ms: Ints) -> None:
     columns = context.catalog.columns(ended["profile"])
-    for traits, lengths_ms in _sorted_by_traits(columns, ended["ended_ms"] - started_ms):
-        _finished(context, traits.source, outcome, lengths_ms)
+    _finished(context, outcome, _sorted_by_source(columns, ended["ended_ms"] - started_ms))
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
@@ -98,14 +106,14 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
         return
     word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
     started_ms = started_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
-    _finished(context, context.catalog.profile(profile_key).source, word, [ended_ms - started_ms])
+    _finished(context, word, [(context.catalog.profile(profile_key).source, [ended_ms - started_ms])])
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own and not ended.are_skipped:
-        outcome = _OUTCOMES[status]
-        for traits, count in ended.traits.items():
-            context.job_metrics.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
+        counts = sums([traits.source.namespace for traits in ended.traits], ended.traits.values())
+        for namespace, count in counts.items():
+            context.job_metrics.occurrences.of((namespace, _OUTCOMES[status], ""), context.now_ms).add(count)
 
 
 def skipped(context: ApplyContext, packed_job: bytes, reason: int, count: int) -> None:
@@ -128,18 +136,23 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
             context.job_metrics.stale_results.of((OTHER,), context.now_ms).add(gone)
 
 
-def _finished(context: ApplyContext, source: Source, outcome: str, sorted_ms: list[int]) -> None:
-    labels = source.handler, source.queue, outcome
-    context.job_metrics.finished.of(labels, context.now_ms).add(len(sorted_ms))
-    # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half the
-    # time since 1970 or more is therefore not recorded.
-    start, stop = bisect_left(sorted_ms, 0), bisect_left(sorted_ms, context.now_ms // 2)
-    if known_ms := sorted_ms[start:stop]:
-        context.job_metrics.durations.of(labels, context.now_ms).observe_sorted_ms(known_ms)
-        context.job_metrics.timings.durations.observe(source.queue, context.now_ms, known_ms)
-    context.job_metrics.timings.handlers.ran(
-        source, context.now_ms, len(sorted_ms), known_ms, failed=outcome in _FAILURES
-    )
+def _finished(context: ApplyContext, outcome: str, runs: Iterable[tuple[Source, list[int]]]) -> None:
+    """Counts attempts, given their ascending run times by source."""
+    metrics, now_ms, is_failure = context.job_metrics, context.now_ms, outcome in _FAILURES
+    by_queue = defaultdict[str, list[int]](list)
+    for source, known_ms in runs:
+        labels, count = (source.handler, source.queue, outcome), len(known_ms)
+        metrics.finished.of(labels, now_ms).add(count)
+        # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half
+        # the time since 1970 or more is therefore not recorded.
+        if known_ms[0] < 0 or known_ms[-1] >= now_ms // 2:
+            known_ms[:] = known_ms[bisect_left(known_ms, 0) : bisect_left(known_ms, now_ms // 2)]
+        if known_ms:
+            metrics.durations.of(labels, now_ms).observe_sorted_ms(known_ms)
+            by_queue[source.queue] += known_ms
+        metrics.timings.handlers.ran(source, now_ms, count, known_ms, failed=is_failure)
+    for queue, known_ms in by_queue.items():
+        metrics.timings.durations.observe(queue, now_ms, known_ms)
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:
