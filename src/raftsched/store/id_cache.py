@@ -58,7 +58,7 @@ class IdCache:
         # and only the records of the stored ids are written.
         if False in (is_stored := self._ids[slots] == ids).tobytes():
             slots, opaque = slots[is_stored], opaque[is_stored]
-        self._records[slots] = opaque
+        self._records.put(slots, opaque)
 
     def forget(self, ids: Ints) -> None:
         slots = ids & (self.size - 1)

@@ -6,6 +6,7 @@ Reports of failures are applied in fail.py.
 """
 
 from collections.abc import Iterable, Sequence
+from itertools import repeat
 from operator import add
 
 from raftsched.internal.v1 import command_pb2
@@ -74,7 +75,7 @@ def _stored_results(blocks: Sequence[command_pb2.CompletedBlock], reported: Sequ
     found: list[bytes] = []
     for block, results in zip(blocks, reported, strict=True) if any(reported) else ():
         count = len(block.executions) // keys.ID_BYTES
-        encodings = map(_ENCODING_BYTES.__getitem__, block.result_encodings or bytes(count))
+        encodings = map(_ENCODING_BYTES.__getitem__, given) if (given := block.result_encodings) else repeat(b"\0")
         found += map(add, encodings, results) if results else [b""] * count
     return found
 

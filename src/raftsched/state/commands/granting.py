@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from operator import not_
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import lmdb
 import numpy as np
@@ -16,7 +16,7 @@ from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.scheduler.shares.accounts import Granted
-from raftsched.store import arrays, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
@@ -182,9 +182,10 @@ def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     places[order] = np.arange(order.size)
     with writer.prefetching("payloads", jobs):
         found = writer.get_each(tables.payloads, arrays.as_keys(jobs[order]))
-    payloads = [found[at] or b"" for at in places.tolist()]
+    payloads = [*id_columns.picked(cast("list[bytes]", found), places.tolist())]
     has_own = taken.causes & rows.OWN_PAYLOAD != 0
-    if None in found:
+    if not all(found):
+        payloads = [one or b"" for one in payloads]
         is_absent = np.fromiter(map(not_, payloads), bool)
         _verify_absence(context, jobs[is_absent & ~has_own & (taken.payload_bytes != 0)].tolist())
     for at in has_own.nonzero()[0].tolist():

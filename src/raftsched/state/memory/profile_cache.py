@@ -1,7 +1,7 @@
 """Reads profiles for commands, and caches them: as columns for batches, and as objects for single jobs."""
 
 import struct
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import filterfalse
 
@@ -132,25 +132,35 @@ class ProfileCache:
         found = self._writer.get_all(self._tables.profiles, profile_ids.astype(_STORED_ID).view("V4").tolist())
         if len(joined := b"".join(found)) > profile_rows.NARROW.size * len(found):
             # Some are *whole* rows of levels 1 to 3, which have a copy of the settings instead of their id.
-            stored = (profile_rows.resolve(self._writer, row) for row in found)
-            fields = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
+            stored = [profile_rows.resolve(self._writer, row) for row in found]
+            numbers = self._settings.numbers([one.settings_row for one in stored])
+            fields = [(one.concurrency_key, one.tenant, number) for one, number in zip(stored, numbers, strict=True)]
             return np.array(fields, PROFILE_COLUMNS)
         records = np.frombuffer(joined, _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
         settings_ids = records["settings"].tolist()
-        for number in set(settings_ids).difference(self._settings_numbers):
-            settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, number)
-            self._settings_numbers[number] = self._settings.number(settings_row)
+        if missing := [*set(settings_ids).difference(self._settings_numbers)]:
+            numbers = self._settings.numbers(self._interned(keys.SETTINGS, missing))
+            self._settings_numbers.update(zip(missing, numbers, strict=True))
         records["settings"] = np.fromiter(map(self._settings_numbers.__getitem__, settings_ids), np.uint32)
         return records
 
     def worker_settings(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
         """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""
         columns = self.columns(profile_ids)
-        settings, tenants = columns["settings"].tolist(), columns["tenant"].tolist()
-        for tenant in set(tenants).difference(self._tenant_names):
-            self._tenant_names[tenant] = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
-        encoded = {number: _encode_for_worker(self._settings.decoded[number].serialized) for number in set(settings)}
-        return [*map(encoded.__getitem__, settings)], [*map(self._tenant_names.__getitem__, tenants)]
+        settings, tenants = columns["settings"], columns["tenant"].tolist()
+        try:
+            names = [*map(self._tenant_names.__getitem__, tenants)]
+        except KeyError:
+            missing = [*set(tenants).difference(self._tenant_names)]
+            found = map(bytes.decode, self._interned(keys.TENANT, missing))
+            self._tenant_names.update(zip(missing, found, strict=True))
+            names = [*map(self._tenant_names.__getitem__, tenants)]
+        distinct = arrays.distinct(settings)
+        encoded = [_encode_for_worker(self._settings.decoded[number].serialized) for number in distinct.tolist()]
+        return np.array(encoded, object)[distinct.searchsorted(settings)].tolist(), names
+
+    def _interned(self, kind: int, numbers: Iterable[int]) -> list[bytes]:
+        return self._writer.get_all(self._tables.interned, [keys.interned_text(kind, number) for number in numbers])
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.

@@ -5,8 +5,9 @@ many profiles share and which this module calls the *settings*.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
+from itertools import filterfalse
 from operator import attrgetter
 
 import numpy as np
@@ -26,12 +27,13 @@ SETTINGS_COLUMNS = ("namespace", "queue", "priority", "handler", "concurrency_li
 _FEW_ITEMS = 128
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(slots=True, eq=False)
 class Traits:
     """The subset of a profile's settings that rules check for a whole batch of executions at once.
 
     A batch may have thousands of profiles, but usually has few distinct traits. The catalog keeps one object for equal
     traits, so they compare and hash by identity. Do not keep one beyond the current command: the cache may be cleared.
+    Like a `Profile`, it is immutable without being frozen.
     """
 
     source: Source
@@ -55,6 +57,7 @@ class Traits:
 
 
 _trait_values = attrgetter(*(field.name for field in fields(Traits)))
+_column_values = attrgetter(*SETTINGS_COLUMNS)
 
 
 class SettingsTable:
@@ -72,19 +75,23 @@ class SettingsTable:
         self._numbers: dict[bytes, int] = {}
         self._traits_numbers: dict[tuple[object, ...], int] = {}
 
-    def number(self, settings_row: bytes) -> int:
-        """Returns the number of these settings, and decodes them if they are new."""
-        if settings_row not in self._numbers:
-            serialized = settings_row[profile_rows.SETTINGS.size :]
-            settings = profiles.decode_profile(0, profile_rows.StoredProfile(settings_row, 0, 0, serialized))
-            traits = self._traits_numbers.setdefault(values := _trait_values(settings), len(self.traits))
-            if traits == len(self.traits):
-                self.traits.append(Traits(*values))
-            for name, column in self.columns.items():
-                column.extend(arrays.ints([traits if name == "traits" else getattr(settings, name)]))
-            self._numbers[settings_row] = len(self.decoded)
-            self.decoded.append(settings)
-        return self._numbers[settings_row]
+    def numbers(self, settings_rows: Sequence[bytes]) -> list[int]:
+        """Returns the number of each of these settings, and decodes those that are new."""
+        if new := [*map(self._add, dict.fromkeys(filterfalse(self._numbers.__contains__, settings_rows)))]:
+            for column, values in zip(self.columns.values(), np.array(new, np.int64).T, strict=True):
+                column.extend(values)
+        return [*map(self._numbers.__getitem__, settings_rows)]
+
+    def _add(self, settings_row: bytes) -> tuple[int, ...]:
+        """Decodes new settings, and returns their item of each of `columns`."""
+        serialized = settings_row[profile_rows.SETTINGS.size :]
+        settings = profiles.decode_profile(0, profile_rows.StoredProfile(settings_row, 0, 0, serialized))
+        traits = self._traits_numbers.setdefault(values := _trait_values(settings), len(self.traits))
+        if traits == len(self.traits):
+            self.traits.append(Traits(*values))
+        self._numbers[settings_row] = len(self.decoded)
+        self.decoded.append(settings)
+        return traits, *_column_values(settings)
 
 
 class ProfileColumns:

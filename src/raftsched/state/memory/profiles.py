@@ -118,6 +118,9 @@ class Profile:
         return max(0, -self.jitter_of(job)) if self.early_ms else 0
 
 
+_FIELD_NAMES = [field.name for field in fields(Profile)]
+
+
 @lru_cache(maxsize=1_024)
 def _firing(*settings: int) -> str:
     return repr(settings)
@@ -154,14 +157,15 @@ def grace_ms(message: command_pb2.Profile) -> int:
 def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     """Returns the fields of a Profile from `source` on. Cached, since many profiles differ only in tenant and key."""
     message = command_pb2.Profile.FromString(serialized)
-    overlap, limit = message.overlap, message.overlap_limit
+    overlap, limit, jitter_ms = message.overlap, message.overlap_limit, message.jitter_ms
+    start_deadline_ms, is_around = message.start_deadline_ms, message.jitter_around
     tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
-    fires_in_batches = not tracks_unfinished and not message.start_deadline_ms and not message.max_runs
-    catching_up = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
+    fires_in_batches = not tracks_unfinished and not start_deadline_ms and not message.max_runs
+    catch_up, window_ms, interval_ms = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
     rules = {
         "source": _source(message.namespace, message.queue, message.handler),
-        "jitter_ms": message.jitter_ms,
-        "early_ms": message.jitter_ms if message.jitter_around else 0,
+        "jitter_ms": jitter_ms,
+        "early_ms": jitter_ms if is_around else 0,
         "run_timeout_ms": message.run_timeout_ms,
         "max_elapsed_ms": message.max_elapsed_ms,
         "at_most_once_grace_ms": grace_ms(message),
@@ -171,17 +175,17 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "depends": message.dependency_rule != 0,
         "has_key": message.has_key,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
-        "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
-        "catch_up_interval_ms": message.catch_up_interval_ms,
+        "fires_latest_only": catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not window_ms,
+        "catch_up_interval_ms": interval_ms,
         "overlap": overlap,
         "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
         "tracks_unfinished": tracks_unfinished,
-        "start_deadline_ms": message.start_deadline_ms,
+        "start_deadline_ms": start_deadline_ms,
         "fires_in_batches": fires_in_batches,
-        "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
+        "firing": _firing(fires_in_batches, overlap, jitter_ms, is_around, catch_up, window_ms, interval_ms),
         "priority": message.priority,
         "concurrency_limit": message.concurrency_limit,
         "concurrency_rate": message.concurrency_rate,
         "fifo": message.fifo,
     }
-    return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)
+    return tuple(map(rules.__getitem__, filter(rules.__contains__, _FIELD_NAMES)))

@@ -147,7 +147,7 @@ class ExecutionBatch:
 
     def changed(self, *, tails: Mapping[int, bytes] | None = None, **fields: Ints | int) -> "ExecutionBatch":
         """Returns the executions with these fields replaced, each by an array or by one value for all."""
-        records = np.frombuffer(bytearray(self.records.tobytes()), RECORD)
+        records = self.records.view(OPAQUE_RECORD).copy().view(RECORD)
         for field, values in fields.items():
             records[field] = values
         return ExecutionBatch(self.ids, records, self.tails if tails is None else tails)

@@ -18,14 +18,14 @@ A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handl
 import struct
 from collections.abc import Iterator, Sequence
 from functools import cached_property, lru_cache
-from itertools import accumulate, count, pairwise, repeat
+from itertools import count, pairwise, repeat
 from operator import add
 
 import numpy as np
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Records
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 from raftsched.store.executions.values import Reference
@@ -64,27 +64,28 @@ def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
 
 def pack(batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | None = None) -> bytes:
     """`errors` defaults to `pack_errors(batch)`. It may be a Reference, and so may each result."""
-    records = batch.records.tobytes()
-    bitmap, varying = _varying_bytes(records) if batch.ids.size > 1 else (_NONE_VARY, b"")
+    bitmap, varying = _varying_bytes(batch.records) if batch.ids.size > 1 else (_NONE_VARY, b"")
     numbers = _pack_tail_numbers(batch) if batch.tails else b""
     errors = pack_errors(batch) if errors is None else errors
     errors_size = len(errors) + _IS_REFERENCE * isinstance(errors, Reference) if errors else 0
     header = _HEADER.pack(batch.ids.size, bitmap, len(batch.tails), errors_size)
     ends = _pack_ends(results) if any(results) else b""
-    return b"".join((header, arrays.pack(batch.ids), records[:_WIDTH], varying, numbers, errors, ends, *results))
+    template = batch.records[:1].tobytes()
+    return b"".join((header, arrays.pack(batch.ids), template, varying, numbers, errors, ends, *results))
 
 
 def _pack_ends(results: Sequence[bytes]) -> bytes:
-    ends: Iterator[int] = accumulate(map(len, results))
+    ends = np.fromiter(map(len, results), np.int64, len(results)).cumsum()
     if Reference in set(map(type, results)):
-        ends = map(add, ends, [_IS_REFERENCE * isinstance(result, Reference) for result in results])
-    return struct.pack(f">{len(results)}I", *ends)
+        ends += [_IS_REFERENCE * isinstance(result, Reference) for result in results]
+    return ends.astype(_RESULT_END).tobytes()
 
 
-def _varying_bytes(records: bytes) -> tuple[bytes, bytes]:
-    matrix = np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)
+def _varying_bytes(records: Records) -> tuple[bytes, bytes]:
+    matrix = records.view(np.uint8).reshape(-1, _WIDTH)
     # NumPy reduces a few long rows much faster than many short ones, so _FOLDED records are put side by side first.
-    differs, flat = np.zeros((-(-len(matrix) // _FOLDED), _FOLDED * _WIDTH), np.bool_), matrix.ravel()
+    differs, flat = np.empty((-(-len(matrix) // _FOLDED), _FOLDED * _WIDTH), np.bool_), matrix.ravel()
+    differs.ravel()[len(flat) - _WIDTH :] = False
     np.not_equal(flat[_WIDTH:], flat[:-_WIDTH], out=differs.ravel()[: len(flat) - _WIDTH])
     varies = np.logical_or.reduce(np.logical_or.reduce(differs).reshape(_FOLDED, _WIDTH))
     return np.packbits(varies, bitorder="little").tobytes(), matrix.compress(varies, axis=1).tobytes()

@@ -14,8 +14,7 @@ import json
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import chain, dropwhile
-from operator import itemgetter
+from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
@@ -38,7 +37,7 @@ _MIXED = 255
 _MIXED_SECTION = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
 # Splits a column into the first byte of every number, the second byte of every number, and so on.
-_planes_of = itemgetter(*(slice(at, None, keys.ID_BYTES) for at in range(keys.ID_BYTES)))
+_PLANES = [slice(at, None, keys.ID_BYTES) for at in range(keys.ID_BYTES)]
 # An empty column, as `_narrowed` stores it.
 _NO_NUMBERS = b"\0"
 
@@ -176,11 +175,11 @@ def _narrowed(column: bytes) -> bytes:
     The result is the remaining width, then the first byte of every number, then the second byte of every number, and so
     on.
     """
-    if (count := len(column) // keys.ID_BYTES) <= 1:
+    if len(column) <= keys.ID_BYTES:
         digits = column.lstrip(b"\0")
         return bytes((len(digits),)) + digits
-    planes = list(dropwhile(bytes(count).__eq__, _planes_of(column)))
-    return b"".join([bytes((len(planes),)), *planes])
+    width = -(-int(np.frombuffer(column, ">u8").max()).bit_length() // 8)
+    return b"".join([bytes((width,)), *map(column.__getitem__, _PLANES[keys.ID_BYTES - width :])])
 
 
 def _widened(narrowed: bytes) -> bytes:
