@@ -312,6 +312,7 @@ class CoreGate:
                     index = max(index, await self._barrier.index())
                 if self._core.machine.committed_index < index:
                     await self._core.committed(index)
+                await self._core.fresh()
         except TimeoutError:
             raise ReadTimeout(
                 min_index=str(options.min_index), committed_index=str(self._core.machine.committed_index)

@@ -70,6 +70,9 @@ class Core(Protocol):
     async def committed(self, index: int) -> None:
         """Waits, without a timeout, until read transactions of `store` see everything up to `index`."""
 
+    async def fresh(self) -> None:
+        """Waits until read transactions of `store` lag no more than a reader accepts. Raises NodeNotReady."""
+
     @property
     def health(self) -> int:
         """A value of raftsched.v1.NodeHealth."""

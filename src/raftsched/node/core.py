@@ -71,8 +71,8 @@ class SystemClock:
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 
-    def monotonic(self) -> float:
-        return time.monotonic()
+    # Not wrapped in a method, because it is called at each access to the store.
+    monotonic = staticmethod(time.monotonic)
 
 
 class LoopCallbacks(Protocol):
@@ -301,6 +301,11 @@ class Core:
         self.post(wait)
         await future
 
+    async def fresh(self) -> None:
+        """Waits until read transactions lag no more than a reader accepts. Raises NodeNotReady."""
+        if self._engine.replica.is_commit_stale:
+            await self._call_on_core(lambda: None)
+
     async def session_exists(self, session: int) -> bool:
         """Whether the worker session is open, by a linearizable read."""
         await self.read_barrier()
@@ -377,10 +382,18 @@ class Core:
         return await self._call_on_core(partial(vitals_of, self._engine, self._log_flushes))
 
     async def _call_on_core(self, find: Callable[[], T]) -> T:
-        """Runs `find` on the core thread, and returns its result. Raises NodeNotReady if that thread is stalled."""
+        """Runs `find` on the core thread, and returns its result. Raises NodeNotReady if that thread is stalled.
+
+        The store is `fresh` by then, because an iteration passes on its results after its commit.
+        """
         future: asyncio.Future[T] = self._loop.create_future()
+
+        def call() -> None:
+            self._engine.replica.freshen_commit()
+            self.call_on_loop(partial(_resolve, future, find()))
+
         if not self._is_stalled:
-            self.post(lambda: self.call_on_loop(partial(_resolve, future, find())))
+            self.post(call)
         while not future.done():
             if self._is_stalled:
                 raise NodeNotReady()

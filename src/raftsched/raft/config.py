@@ -81,8 +81,8 @@ class RaftConfig:
     read_timeout_ms: int = 3_000
     reads_max: int = 10_000
 
-    # The applied state is committed to the store after this much time or this many written rows. Under heavy load,
-    # state_commits.py may stretch the time.
+    # A reader of the store sees the applied state after this much time; under heavy load, state_commits.py may stretch
+    # it. The state is also committed after this many written rows.
     state_commit_interval_ms: int = 200
     state_commit_max_ops: int = 200_000
 

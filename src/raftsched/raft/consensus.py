@@ -172,9 +172,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """Whether `tick` has work to do: a timer has expired, or this leader may be able to commit an entry."""
         if not self.is_leader:
             return now_s > self._SyncObj__raftElectionDeadline
+        if self._quorum == 1:
+            return self._log.durable_index > self._log.commit_index or bool(self.match_index)
         return (
-            self._quorum == 1
-            or max(self.match_index.values()) > self._log.commit_index
+            max(self.match_index.values()) > self._log.commit_index
             or now_s > self._SyncObj__newAppendEntriesTime
             or now_s >= min(self.last_contact_s.values()) + self.conf.leaderFallbackTimeout
         )

@@ -186,6 +186,16 @@ class Replica:
         """
         self._commits.request()
 
+    @property
+    def is_commit_stale(self) -> bool:
+        """Whether a reader should wait for another commit of the state. Any thread may read it."""
+        return self._clock.monotonic() >= self._commits.stale_from_s
+
+    def freshen_commit(self) -> None:
+        """Makes the next tick commit the state if `is_commit_stale`."""
+        if self.is_commit_stale:
+            self._commits.request()
+
     def request_commit_notice(self) -> None:
         """Asks the leader to announce its commit index without delay, because a reader here waits for an entry."""
         if self.leader_id is not None and not self.is_leader:
@@ -604,8 +614,9 @@ class Replica:
 
     def _seconds_to_wait(self) -> float:
         now_s = self._clock.monotonic()
-        due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
-        due_s = min(due_s, self._recovery.due_s, self._compaction.due_s)
+        due_s = min(self._commits.due_s(is_idle=True), self._recovery.due_s, self._compaction.due_s)
+        if self._progress or not self.is_leader:
+            due_s = min(due_s, self._consensus.due_s(), self._replication.notice_at_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._leadership_transfer.target is not None:
             # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is

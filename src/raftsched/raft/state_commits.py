@@ -5,22 +5,25 @@ survives a power loss, which limits log compaction.
 """
 
 # The store commits many entries at once. A commit for each entry would write the same pages again and again. So one
-# LMDB transaction stays open for 200 ms, or until a reader waits for it. Under a backlog it stays open for 0.8 s, and
-# for up to 2 s if commits are slow. After a crash, the node applies the uncommitted entries again from its log.
-# A change's response is read from the open transaction.
+# LMDB transaction stays open for 2 s, or until a reader waits for it. A reader accepts a commit that lags by 200 ms.
+# Under a backlog it accepts 0.8 s, and up to 2 s if commits are slow. After a crash, the node applies the uncommitted
+# entries again from its log. A change's response is read from the open transaction.
 #
 # The execution index, the outcomes in the history of queues, and the change feed's size are likewise written once for
 # each commit. Nodes commit after different entries, so the digest and the row budget must exclude these writes. Only a
 # verification compares them.
 
+import math
+
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Clock, StateMachine
 
-# Once BUSY_OPS written rows or BUSY_EXECUTIONS changes of executions are uncommitted and entries keep coming, the
-# commit is delayed for up to BUSY_INTERVALS times `state_commit_interval_ms`. That saves disk writes: later entries
+# Once BUSY_OPS written rows or BUSY_EXECUTIONS changes of executions are uncommitted and entries keep coming,
+# readers accept a lag of up to BUSY_INTERVALS times `state_commit_interval_ms`. That saves disk writes: later entries
 # often change the same pages again, and a commit writes each page only once.
 BUSY_OPS, BUSY_EXECUTIONS, BUSY_INTERVALS = 10_000, 500, 4
-# On a slow machine or disk, that delay is instead this many times as long as the last commit, up to MOST_INTERVALS.
+# On a slow machine or disk, that lag is instead this many times as long as the last commit, up to MOST_INTERVALS.
+# Without a reader, the commit comes after MOST_INTERVALS.
 DELAY_PER_COMMIT, MOST_INTERVALS = 30, 10
 
 
@@ -40,9 +43,10 @@ class StateCommits:
         self._max_ops = config.state_commit_max_ops
         self._machine, self._clock = machine, clock
         self._busy_delay_s = BUSY_INTERVALS * self._interval_s
-        # When the oldest uncommitted entry was applied (None: there is none), and when the newest was.
-        self._dirty_since_s: float | None = None
-        self._applied_s = 0.0
+        # When the oldest uncommitted entry was applied; infinite if there is none.
+        self._dirty_since_s = math.inf
+        # From this time on, the last commit is too old for a reader. Any thread may read it.
+        self.stale_from_s = math.inf
         # Whether a reader is waiting for the next commit.
         self._is_requested = False
         # The applied indexes at the last commit and (`_safe_index`) at the commit before it. Both start at 0, because
@@ -63,23 +67,25 @@ class StateCommits:
         self._is_requested = True
 
     def applied(self, now_s: float) -> None:
-        self._applied_s = now_s
-        if self._dirty_since_s is None:
-            self._dirty_since_s = now_s
+        self._dirty_since_s = min(self._dirty_since_s, now_s)
+        if now_s < self.stale_from_s:
+            is_busy = self._machine.dirty_ops >= BUSY_OPS or self._machine.dirty_executions >= BUSY_EXECUTIONS
+            lag_s = self._busy_delay_s if is_busy else self._interval_s
+            self.stale_from_s = min(now_s + self._interval_s, self._dirty_since_s + lag_s)
 
     def make_safe(self, now_s: float) -> None:
-        """Schedules a commit if `safe_index` lags, which on an idle node it would do until the next entry."""
+        """Schedules a commit within one interval if `safe_index` lags, as on an idle node it would for ever."""
         if self._safe_index < self._machine.applied_index:
-            self.applied(now_s)
+            self._dirty_since_s = min(self._dirty_since_s, now_s - (MOST_INTERVALS - 1) * self._interval_s)
 
     def installed(self, index: int) -> None:
         """Records that a snapshot has durably replaced the state, up to `index`."""
-        self._dirty_since_s = None
+        self._dirty_since_s = self.stale_from_s = math.inf
         self._last_index = self._safe_index = index
 
     def poll(self, now_s: float, *, is_idle: bool) -> None:
         """Commits if a commit is due. `is_idle` means that nothing is left to apply."""
-        if self._dirty_since_s is None:
+        if self._dirty_since_s == math.inf:
             self._is_requested = False
             return
         if self.due_s(is_idle=is_idle) > now_s and self._machine.dirty_ops < self._max_ops:
@@ -88,17 +94,11 @@ class StateCommits:
         self._machine.commit()
         delay_s = DELAY_PER_COMMIT * (self._clock.monotonic() - began_s)
         self._busy_delay_s = min(max(BUSY_INTERVALS * self._interval_s, delay_s), MOST_INTERVALS * self._interval_s)
-        self._dirty_since_s = None
+        self._dirty_since_s = self.stale_from_s = math.inf
         self._is_requested = False
         self._safe_index, self._last_index = self._last_index, self._machine.committed_index
 
     def due_s(self, *, is_idle: bool) -> float:
         """Returns the monotonic time at which the next commit is due, or infinity if there is nothing to commit."""
-        if self._dirty_since_s is None:
-            return float("inf")
-        if self._is_requested and is_idle:
-            return self._dirty_since_s
-        is_busy = self._machine.dirty_ops >= BUSY_OPS or self._machine.dirty_executions >= BUSY_EXECUTIONS
-        if self._is_requested or not is_busy:
-            return self._dirty_since_s + self._interval_s
-        return min(self._applied_s + self._interval_s, self._dirty_since_s + self._busy_delay_s)
+        intervals = MOST_INTERVALS if not self._is_requested else 0 if is_idle else 1
+        return self._dirty_since_s + intervals * self._interval_s

@@ -128,6 +128,9 @@ class LocalCore:
             raise NoQuorum()
         return self.machine.applied_index
 
+    async def fresh(self) -> None:
+        """Does nothing: each entry is committed when it is applied."""
+
     async def committed(self, index: int) -> None:
         if self.machine.applied_index < index:
             self.waiting += 1

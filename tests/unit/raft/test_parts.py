@@ -93,7 +93,7 @@ def test_reads_are_bounded() -> None:
     assert len(reads) == 0
 
 
-def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothing_is_left_to_apply(
+def test_state_is_committed_after_ten_intervals_or_when_a_reader_waits_and_nothing_is_left_to_apply(
     tmp_path: Path,
 ) -> None:
     machine = ChainMachine(tmp_path / "state.json")
@@ -108,7 +108,7 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
     apply(1.0)
     commits.poll(1.0, is_idle=True)
     assert machine.committed_index == 0, "nobody waits for it"
-    assert commits.due_s(is_idle=True) == pytest.approx(1.2)
+    assert (commits.stale_from_s, commits.due_s(is_idle=True)) == pytest.approx((1.2, 3.0))
     commits.request()
     commits.poll(1.01, is_idle=False)
     assert machine.committed_index == 0, "more is to be applied first"
@@ -116,31 +116,37 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
     assert machine.committed_index == 1, "a reader waits for it"
     apply(1.03)
     apply(1.05)
-    commits.poll(1.231, is_idle=False)
-    assert machine.committed_index == 3, "busy or not, the interval is over"
+    commits.poll(3.031, is_idle=False)
+    assert (machine.committed_index, commits.stale_from_s) == (3, float("inf")), "busy or not, the time is over"
     assert commits.safe_index == 1
-    apply(1.3)
+    apply(3.1)
     machine.dirty_ops = 200_000
-    commits.poll(1.3, is_idle=False)
+    commits.poll(3.1, is_idle=False)
     assert machine.committed_index == 4, "it is much by now"
 
 
-@pytest.mark.parametrize(
-    ("last_applied_s", "is_read", "due_s"),
-    [(1.0, False, 1.2), (1.15, False, 1.35), (1.75, False, 1.8), (1.15, True, 1.2)],
-)
+@pytest.mark.parametrize(("entries", "stale_s"), [(1, 1.2), (2, 1.35), (6, 1.8)])
 @pytest.mark.parametrize("dirty", [(BUSY_OPS, 0), (1, BUSY_EXECUTIONS)])
-def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader_waits(
-    tmp_path: Path, last_applied_s: float, is_read: bool, due_s: float, dirty: tuple[int, int]
+def test_readers_accept_an_older_commit_of_a_busy_state_while_entries_keep_coming(
+    tmp_path: Path, entries: int, stale_s: float, dirty: tuple[int, int]
 ) -> None:
     machine = ChainMachine(tmp_path / "state.json")
     commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, SimClock())
     machine.dirty_ops, machine.dirty_executions = dirty
+    for number in range(entries):
+        commits.applied(1.0 + 0.15 * number)
+    assert commits.stale_from_s == pytest.approx(stale_s)
+    commits.request()
+    assert commits.due_s(is_idle=False) == pytest.approx(1.2)
+
+
+def test_a_stale_commit_stays_stale_when_the_state_becomes_busy(tmp_path: Path) -> None:
+    machine = ChainMachine(tmp_path / "state.json")
+    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, SimClock())
     commits.applied(1.0)
-    commits.applied(last_applied_s)
-    if is_read:
-        commits.request()
-    assert commits.due_s(is_idle=False) == pytest.approx(due_s)
+    machine.dirty_ops = BUSY_OPS
+    commits.applied(1.3)
+    assert commits.stale_from_s == pytest.approx(1.2)
 
 
 @pytest.mark.parametrize(("commit_s", "delay_s"), [(0.01, 0.8), (0.05, 1.5), (3.0, 2.0)])
@@ -155,11 +161,11 @@ def test_a_slow_commit_delays_the_next_of_a_busy_state_unless_a_reader_waits(
     clock, machine = SimClock(), SlowMachine(tmp_path / "state.json")
     commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine, clock)
     commits.applied(0.0)
-    commits.poll(1.0, is_idle=True)
+    commits.poll(2.0, is_idle=True)
     machine.dirty_ops = BUSY_OPS
-    commits.applied(10.0)
-    commits.applied(20.0)
-    assert commits.due_s(is_idle=False) == pytest.approx(10 + delay_s)
+    for tenths in range(100, 130):
+        commits.applied(tenths / 10)
+    assert commits.stale_from_s == pytest.approx(10 + delay_s)
     commits.request()
     assert commits.due_s(is_idle=False) == pytest.approx(10.2)
 

@@ -124,6 +124,7 @@ class _SharedReader:
     async def _poll(self, index: int, health: int) -> None:
         for _ in range(round(PROGRESS_S / POLL_INTERVAL_S)):
             await asyncio.sleep(POLL_INTERVAL_S)
+            await self._core.fresh()
             if (self._core.machine.committed_index, self._core.health) != (index, health):
                 return
 
