@@ -104,7 +104,8 @@ class FireLoop:
         """
         if self._in_flight:
             return None
-        due_ms = self._due_ms()
+        if (due_ms := self._due_ms()) is None and not self._ahead.is_active:
+            return None
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         if due_ms is None or now_ms - due_ms < BEHIND_MS:
             if self._ahead.is_active:

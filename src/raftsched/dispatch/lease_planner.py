@@ -333,6 +333,10 @@ class LeasePlanner:
         self._plans += 1
         self._review(now_s)
         self._find_silent(now_s)
+        if not ((groups := self._awake_groups()) or self._machine.ejections):
+            self._likely = self.granted = self._expected = 0
+            self._full_since_s = math.inf
+            return []
         self._placement.planned.clear()
         self._placement.tokens_per_lease = slowdown
         proposals: list[Proposal] = []
@@ -343,7 +347,6 @@ class LeasePlanner:
         if not self.is_full:
             # Any streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
-        groups = self._awake_groups()
         self._caps = lease_caps(self._machine, groups, now_s)
         self._skipped = {stream for stream, cap in self._caps.items() if not cap}
         with_free_slots = self._with_free_slots(groups) if len(groups) > 1 else {}
@@ -470,6 +473,8 @@ class LeasePlanner:
     def _awake_groups(self) -> list[Group]:
         for queue in self._machine.take_filled_queues():
             self._awake.update(dict.fromkeys(self._groups.get(queue, {}).values()))
+        if not self._awake:
+            return []
         ready = self._machine.ready_by_queue
         awake = [one for one in self._awake if one.available and (one.expected or any(map(ready.get, one.queues)))]
         for group in self._awake.keys() - awake if len(awake) < len(self._awake) else ():

@@ -5,8 +5,12 @@ arrived since the last round as one command for each operation (merging.py), fol
 credit (lease_planner.py). These commands share a log entry, unless they exceed its size.
 
 The next round begins when this one has been applied. As in a group commit, an idle node therefore starts a round at
-once, and rounds grow with the load. Every round takes all reports and heartbeats, but a bounded number of leases, so a
-node that is behind hands out less work, and stays in touch with its workers.
+once, and rounds grow with the load. A light load would keep it just as busy, with rounds of one job. So a round that
+has leased several executions, and has left none waiting, is followed by a *pause*. Anything that somebody waits for
+ends the pause; only new jobs, successes and heartbeats sit it out.
+
+Every round takes all reports and heartbeats, but a bounded number of leases, so a node that is behind hands out less
+work, and stays in touch with its workers.
 
 Creates wait for no round. If one can begin before they are applied, it also leases their jobs.
 """
@@ -33,6 +37,10 @@ LONGEST_WAIT_S = 0.25
 TIMEOUT_S = 4.0
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
+# A pause ends this long after its round began. A chain of jobs leases one at a time, and so never meets one.
+PAUSE_S, _PAUSES_FROM_LEASED = 0.05, 2
+# The operations that can sit out a pause.
+_PATIENT = frozenset(("started", "ack", "renew"))
 # The operations that may have a large payload or result.
 _MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children", "write_keys")
 
@@ -74,8 +82,16 @@ class Rounds:
     Invariant: at most one round in flight has leases, so each plan sees the effects of all earlier ones.
     """
 
-    def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock, session_ttl_ms: int) -> None:
-        self._machine = machine
+    def __init__(
+        self,
+        *,
+        machine: MachineViews,
+        submit: Submit,
+        clock: Clock,
+        session_ttl_ms: int,
+        are_outcomes_awaited: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._machine, self._are_outcomes_awaited = machine, are_outcomes_awaited
         self._submit = submit
         self._clock = clock
         self._session_ttl_ms = session_ttl_ms
@@ -90,8 +106,8 @@ class Rounds:
         # The creates in flight whose jobs no plan has expected, by the identity of their command.
         self._unplanned: dict[int, Proposal] = {}
         self._in_flight: list[_Round] = []
-        # When `poll` last ran.
-        self._polled_s = -math.inf
+        # When `poll` last ran, and when the pause ends.
+        self._polled_s = self._pause_end_s = -math.inf
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `poll` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
@@ -135,8 +151,9 @@ class Rounds:
 
     def entry_applied(self) -> float | None:
         """Like `poll`, but leaves a round that is due to the next poll, so that it has the calls in the inbox."""
-        if self._waiting_since_s < math.inf or self._in_flight or self.planner.may_have_work:
-            return 0.0
+        now_s = self._clock.monotonic()
+        if self._in_flight or self._waiting_since_s < math.inf or self.planner.may_have_work:
+            return self._pause_end_s - now_s if self._is_pausing(now_s) else 0.0
         return self.poll()
 
     def poll(self) -> float | None:
@@ -152,6 +169,10 @@ class Rounds:
                 self.flush()
             self._propose_creates(are_planned=False)
             return wait_s
+        if self._is_pausing(now_s):
+            self._propose_creates(are_planned=False)
+            self.wakes_for_work = True
+            return self._pause_end_s - now_s
         is_leasing = any(one.has_leases for one in self._in_flight)
         leases = [] if is_leasing else self._plan(now_s)
         if leases or self._due_s <= now_s:
@@ -161,6 +182,11 @@ class Rounds:
         self.wakes_for_work, self.wakes_for_heartbeats = True, not self._waiting
         due_s = self._due_s if is_leasing else min(self._due_s, self.planner.due_s)
         return None if due_s == math.inf else max(0.0, due_s - now_s)
+
+    def _is_pausing(self, now_s: float) -> bool:
+        if now_s >= self._pause_end_s or self._creates.follow_reports or not _PATIENT.issuperset(self._waiting):
+            return False
+        return "ack" not in self._waiting or not self._are_outcomes_awaited()
 
     def flush(self) -> None:
         """Proposes the waiting commands at once. Call it before the node stops, so that each gets a result."""
@@ -189,7 +215,7 @@ class Rounds:
         return planner.plan_slots() + planner.plan(pacing.lease_limit(now_s), pacing.unpaced_limit, pacing.slowdown)
 
     def _begin(self, leases: list[Proposal], now_s: float, *, plans_creates: bool) -> _Round:
-        waiting, self._waiting = self._waiting, {}
+        waiting, self._waiting, self._pause_end_s = self._waiting, {}, -math.inf
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
             for one in waiting["renew"]:
@@ -237,6 +263,8 @@ class Rounds:
             finish()
         now_s, pacing, planner = self._clock.monotonic(), self.pacing, self.planner
         pacing.leases.note(planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
+        if own.has_leases and planner.granted >= _PAUSES_FROM_LEASED and not self._has_ready():
+            self._pause_end_s = own.began_s + PAUSE_S
         if own.is_measured:
             # Messages also wait for the event loop, once in each direction.
             ended_s = now_s + 2 * pacing.loop_lag_s
@@ -245,3 +273,7 @@ class Rounds:
         pacing.set_interval(
             now_s, has_backlog=planner.has_backlog(), is_full=planner.is_full, open_streams=planner.stream_count
         )
+
+    def _has_ready(self) -> bool:
+        """Whether an execution waits for a slot, a key or a limit, in a queue that has a worker on any node."""
+        return any(map(self._machine.ready_by_queue.get, self._machine.served_queues()))

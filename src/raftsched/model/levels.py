@@ -195,6 +195,7 @@ STREAKS = 7  # Streaks of failures pace handlers, open circuit breakers and ejec
 BATCHED_LATE_TICKS = 7  # A late job fires in a batch under any catch-up settings, unless it skips a range of ticks.
 BATCHED_START_DEADLINES = 7  # Ticks past their start deadline are skipped as one range, and executions as one batch.
 NAMED_SCHEDULES = 7  # Named schedules are saved and removed by name, and a resume skips their missed ticks.
+REPORTED_WAITS = 7  # Nodes report whether calls wait for results, so that successes can otherwise share a later round.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 
 

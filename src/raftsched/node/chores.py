@@ -18,29 +18,33 @@ class Chores:
 
     def __init__(self, do: Callable[[float], float]) -> None:
         self._do = do
-        self._ran_s = self._not_before_s = -math.inf
-        # Whether any poll since the last run was busy.
-        self._was_busy = False
+        # When the chores last ran, when they asked to run again, and until when they are postponed.
+        self._ran_s = self._due_s = self._not_before_s = -math.inf
+        # Whether any poll since the last run was busy, and whether any has left the chores out.
+        self._was_busy = self._is_owed = False
 
     def note_result(self) -> None:
         """Call it when a command of the chores has its result."""
-        self._not_before_s = min(self._not_before_s, self._ran_s + WORKING_EVERY_S)
+        self._due_s = min(self._due_s, self._ran_s + WORKING_EVERY_S)
 
     def hurry(self) -> None:
         """Makes the next `poll` run the chores."""
-        self._not_before_s = -math.inf
+        self._due_s = -math.inf
 
     def poll(self, now_s: float, *, is_busy: bool) -> float:
-        """Runs the chores, unless they were postponed, and returns the seconds until the next call is due.
+        """Runs the chores, unless they are postponed, and returns the seconds until the next call is due.
 
-        With `is_busy`, the following run is postponed by up to BUSY_EVERY_S. An idle node postpones nothing, because it
-        would have to wake up once more to make up for the run.
+        With `is_busy`, this run and the following one are postponed by up to BUSY_EVERY_S, so that one run follows a
+        burst of entries. An idle node postpones nothing, because it would have to wake up once more to make up for it.
         """
         self._was_busy |= is_busy
-        if now_s < self._not_before_s:
-            return self._not_before_s - now_s
+        if is_busy and not self._is_owed and now_s >= self._not_before_s:
+            self._not_before_s = now_s + BUSY_EVERY_S
+        if (left_s := min(self._not_before_s, self._due_s) - now_s) > 0:
+            self._is_owed = True
+            return left_s
+        self._ran_s, self._due_s, self._not_before_s = now_s, math.inf, now_s + BUSY_EVERY_S * self._was_busy
+        self._was_busy = self._is_owed = False
         wait_s = self._do(now_s)
-        if self._was_busy:
-            self._not_before_s = now_s + min(wait_s, BUSY_EVERY_S)
-        self._ran_s, self._was_busy = now_s, False
+        self._due_s = min(self._due_s, now_s + wait_s)
         return wait_s

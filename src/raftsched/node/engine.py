@@ -26,6 +26,7 @@ from raftsched.model import levels
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.node import corruption_note
 from raftsched.node.alerts.alert_loop import AlertLoop
+from raftsched.node.awaited_outcomes import AwaitedOutcomes
 from raftsched.node.chores import Chores
 from raftsched.node.clock_rewind import ClockRewinder
 from raftsched.node.cluster_clock import ClusterClock
@@ -182,8 +183,13 @@ class Engine:
             propose=self.replica.propose,
             log_position=lambda: (self.machine.applied_index, self.replica.last_log_index),
         )
+        self._awaited = AwaitedOutcomes(self.machine)
         self.rounds = Rounds(
-            machine=self.machine, submit=self.submit, clock=self.clock, session_ttl_ms=config.session_ttl_ms
+            machine=self.machine,
+            submit=self.submit,
+            clock=self.clock,
+            session_ttl_ms=config.session_ttl_ms,
+            are_outcomes_awaited=lambda: self._awaited.exist(self.clock.monotonic()),
         )
         # The level that `rounds` plans for. It is built for the highest one.
         self._level = levels.HIGHEST
@@ -259,6 +265,9 @@ class Engine:
             self._report_corruption()
             return LONGEST_WAIT_S
         self._check_for_freeze()
+        if self._awaited.poll(self._ran_s):
+            self._reports.report_at_once()
+            self._chores.hurry()
         # A round begins before the replica's tick, and so shares an entry with the calls that have just arrived.
         waits: list[float | None] = [self.rounds.poll()]
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
@@ -300,7 +309,10 @@ class Engine:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
             late_ms = late_ms if self.machine.level >= levels.OVERLOAD_GRACE else 0
-            waits.append(self._bulk_loop.poll(now_s))
+            if (bulk_wait_s := self._bulk_loop.poll(now_s)) is not None:
+                # Its search reads the store's latest commit.
+                self.replica.freshen_commit()
+                waits.append(bulk_wait_s)
             # The freeze may have begun within this poll, and the duties are about to expire sessions.
             self._check_for_freeze()
             waits.append(self._duties.poll(self._live_nodes(now_s), late_ms, self._deferred_timers(now_s)))
@@ -393,6 +405,8 @@ class Engine:
         """
         report = report_pb2.NodeReport.FromString(data)
         self._notes.reported(node_id, report, self.clock.monotonic())
+        if report.awaits_results:
+            self._awaited.note_peer_expects_calls(self.clock.monotonic())
         if node_id not in self.replica.membership.voters:
             # The clock, disk and digest checks below count only voters. A learner is still catching up, so it is given
             # no shards to fire either.
@@ -542,6 +556,7 @@ class Engine:
             low_space_bytes=self.disk_watch.low_space_bytes,
             headroom_bytes=self.disk_watch.headroom_bytes,
             is_disk_critical=self.disk_watch.is_critical,
+            awaits_results=self._awaited.expects_calls(now_s),
             disk=self._notes.disks.get(self._config.node_id),
             budget=self._notes.budget if self.replica.is_leader else None,
             ports=own_ports(self._config, credentials),

@@ -287,9 +287,10 @@ class Machine:
             return
         name = command.WhichOneof("op")
         context.trace = command.trace
-        context.is_own = command.origin == self._node_id and command.request != 0
-        context.caller = command.audit.caller
-        if command.request and (command.origin, command.request) in context.refusals:
+        origin, request = command.origin, command.request
+        context.is_own = origin == self._node_id and request != 0
+        context.caller = (recorded := command.audit).caller
+        if request and (origin, request) in context.refusals:
             # A node may propose a command twice. The first copy of this one was rejected, or returned
             # CancelNeedsWorker. Its proposer has seen that it was not carried out, so this copy must not succeed.
             return
@@ -300,7 +301,7 @@ class Machine:
                 raise InvalidField("names no operation that exists at this cluster level", field="op")
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
-            if command.audit.action:
+            if recorded.action:
                 apply = partial(audit.apply_recorded, command, apply)
             if command.session:
                 apply = partial(own_leases.apply_for_session, command.session, apply)
@@ -320,10 +321,10 @@ class Machine:
         except RaftschedError as error:
             result = Rejected(error)
             context.flush()
-        if command.request and is_refusal(result):
-            context.refusals.remember(context.now_ms, command.origin, command.request)
+        if request and is_refusal(result):
+            context.refusals.remember(context.now_ms, origin, request)
         if context.is_own:
-            effects.results.append((command.request, result))
+            effects.results.append((request, result))
 
     def _run(self, work: Callable[[ApplyContext], T], subject: str) -> T:
         """Applies merged commands, or one entry's share of deferred work. `subject` names it in fatal errors."""
@@ -492,6 +493,14 @@ class Machine:
     def leased_under(self, slot: int) -> int:
         """Counts the leased executions that use up a limit's concurrency. `slot` identifies the limit. Thread-safe."""
         return self._context.limits.leased(slot)
+
+    def has_work_behind_outcomes(self) -> bool:
+        """Whether the end of an execution might free a key or limit, or release a dependent, parent or queued job."""
+        context, tables = self._context, self._context.tables
+        if context.ready.key_queues or (self.total_ready and (context.limits.limited or context.limits.default)):
+            return True
+        is_listed = any(map(context.writer.has_rows, (tables.families, tables.unfinished, tables.job_keys)))
+        return is_listed or context.graph.has_edges or bool(context.deferring)
 
     def has_limits(self) -> bool:
         """Whether any queue, tenant or handler has a limit."""

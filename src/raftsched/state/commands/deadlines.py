@@ -52,17 +52,14 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferre
     Sessions and run timeouts never expire before `session_floor_ms`, the end of the grace period that a new leader
     grants to workers.
     """
-    times = []
-    expiry_ms = _first_ms(context, keys.SESSION_EXPIRY)
-    if expiry_ms is not None:
+    times, first_ms = [], _first_ms_by_kind(context)
+    if (expiry_ms := first_ms.get(keys.SESSION_EXPIRY)) is not None:
         times.append(max(expiry_ms + grace_ms, context.state.session_floor_ms))
-    timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
-    if timeout_ms is not None and not deferred.run_timeouts:
+    if (timeout_ms := first_ms.get(keys.RUN_TIMEOUT)) is not None and not deferred.run_timeouts:
         times.append(max(timeout_ms + run_timeouts.report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
-    for kind in (keys.START_DEADLINE, keys.BORROWING, *_BACKGROUND_WORK):
-        start_ms = _first_ms(context, kind)
-        if start_ms is not None and not (kind == keys.BACKFILL and deferred.backfills):
-            times.append(start_ms)
+    for kind in first_ms.keys() & {keys.START_DEADLINE, keys.BORROWING, *_BACKGROUND_WORK}:
+        if not (kind == keys.BACKFILL and deferred.backfills):
+            times.append(first_ms[kind])
     if (compaction_ms := compaction.next_slice_ms(context)) is not None:
         times.append(compaction_ms)
     if (
@@ -134,9 +131,9 @@ def _expired(context: ApplyContext, kind: int, limit: int, grace_ms: int = 0) ->
     return found
 
 
-def _first_ms(context: ApplyContext, kind: int) -> int | None:
-    cursor = context.writer.cursor(context.tables.deadlines)
-    if not cursor.set_range(bytes((kind,))):
-        return None
-    found, time_ms, _, _ = keys.unpack_deadline(cursor.key())
-    return time_ms if found == kind else None
+def _first_ms_by_kind(context: ApplyContext) -> dict[int, int]:
+    cursor, found, kind = context.writer.cursor(context.tables.deadlines), {}, -1
+    while cursor.set_range(bytes((kind + 1,))):
+        kind, time_ms, _, _ = keys.unpack_deadline(cursor.key())
+        found[kind] = time_ms
+    return found
