@@ -7,21 +7,55 @@ import (
 	"time"
 )
 
+// Runners are dismissed after this long, so that the goroutines of a burst do not stay forever.
+const runnerLifetime = time.Minute
+
 var errGoexit = errors.New("the handler has ended its goroutine")
 
-// startWaiting ensures that a runner looks for a lease if one can begin. A runner is a goroutine that runs one handler
-// after another. Each starts a spare runner before it calls a handler, so blocking handlers soon fill all slots, while
-// short ones share a few goroutines whose stacks have already grown.
+// runners holds the state of the goroutines that call handlers. A runner runs one handler after another, and waits
+// while it finds no lease, because growing a new goroutine's stack costs more than a short handler. The session's lock
+// guards the fields.
+type runners struct {
+	// spare means that a runner has been started or woken, and has yet to look for a lease.
+	spare bool
+	// wakeRunner is the unbuffered channel on which idle runners wait. It is closed at the first step after the uptime
+	// dismissAt, and is then nil until the next runner starts.
+	wakeRunner chan struct{}
+	dismissAt  time.Duration
+}
+
+// startWaiting ensures that a runner looks for a lease if one can begin. Each runner calls it before it calls a handler,
+// so blocking handlers soon fill all slots, while short ones share a few goroutines.
 func (s *session) startWaiting() {
 	if s.draining {
 		s.releaseWaiting()
 	} else if !s.spare && len(s.waiting) > 0 && s.running < s.Concurrency {
 		s.spare = true
-		go func() {
-			for l := s.take(true); l != nil; l = s.take(false) {
-				s.run(l)
+		select {
+		case s.wakeRunner <- struct{}{}:
+		default:
+			if s.wakeRunner == nil {
+				s.wakeRunner, s.dismissAt = make(chan struct{}), uptime()+runnerLifetime
 			}
-		}()
+			go s.runLeases(s.wakeRunner)
+		}
+	}
+}
+
+// runLeases is the body of a runner.
+func (s *session) runLeases(wake <-chan struct{}) {
+	for woken := true; woken; _, woken = <-wake {
+		for l := s.take(true); l != nil; l = s.take(false) {
+			s.run(l)
+		}
+	}
+}
+
+// expireRunners dismisses the runners if they are old, or if the worker is draining. Each ends when it finds no lease.
+func (s *session) expireRunners(now time.Duration) {
+	if s.wakeRunner != nil && (now >= s.dismissAt || s.draining) {
+		close(s.wakeRunner)
+		s.wakeRunner = nil
 	}
 }
 

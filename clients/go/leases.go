@@ -40,8 +40,6 @@ type leases struct {
 	unannounced []*lease
 	// hasReleases means that a batch has a Release message to send.
 	hasReleases bool
-	// spare means that a runner has been started, and has yet to look for a lease.
-	spare bool
 	// declined holds the leases that were cancelled before their handlers started, each with the uptime of the cancel.
 	declined map[leaseKey]time.Duration
 }

@@ -63,6 +63,7 @@ type session struct {
 	fatal error
 
 	leases
+	runners
 	ackBuffer
 	outputReports
 	watchdog
@@ -192,6 +193,7 @@ func (s *session) step(now time.Duration) {
 	s.checkBy(s.checkAt)
 	s.checkStreams(now)
 	s.expireOutputs(now)
+	s.expireRunners(now)
 	s.startWaiting()
 	s.flush(now)
 }
