@@ -49,9 +49,9 @@ type session struct {
 	renewedSent time.Duration
 	// streams is sorted by node id.
 	streams []*stream
-	// timer wakes the loop at the uptime wakeAt, but not before restUntil.
-	timer             *time.Timer
+	// The loop sleeps until the uptime wakeAt, which is not before restUntil. wakeMoved signals an earlier wakeAt.
 	wakeAt, restUntil time.Duration
+	wakeMoved         chan struct{}
 	// The uptimes of the previous check of the leases, and of the next one.
 	checkedAt, checkAt time.Duration
 	draining, closed   bool
@@ -78,7 +78,7 @@ func newSession(ctx context.Context, settings Worker, client *Client) *session {
 		base:       context.WithoutCancel(ctx),
 		drainBegun: make(chan struct{}),
 		watchdog:   watchdog{lingering: map[*lease]time.Duration{}},
-		timer:      time.NewTimer(0),
+		wakeMoved:  make(chan struct{}, 1),
 		leases:     leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
 	}
 }
@@ -135,13 +135,35 @@ func (s *session) workUntil(ctx context.Context, done func() bool) {
 	for {
 		finished := false
 		s.locked(func() { s.step(uptime()); finished = done() })
-		if finished {
+		if finished || !s.awaitStep(ctx) {
 			return
 		}
+	}
+}
+
+// awaitStep sleeps until wakeAt. It returns false if ctx ends first.
+func (s *session) awaitStep(ctx context.Context) bool {
+	for {
+		var pause time.Duration
+		s.locked(func() {
+			pause = s.wakeAt - uptime()
+			// A pending signal announces the wakeAt that has just been read.
+			select {
+			case <-s.wakeMoved:
+			default:
+			}
+		})
+		if pause <= 0 {
+			return ctx.Err() == nil
+		}
+		// Each sleep has its own timer. Resetting a pending one makes Go's runtime scan all timers of the processor,
+		// including those of the handlers.
 		select {
 		case <-ctx.Done():
-			return
-		case <-s.timer.C:
+			return false
+		case <-time.After(pause):
+			return true
+		case <-s.wakeMoved:
 		}
 	}
 }
@@ -161,7 +183,10 @@ func (s *session) change(action func()) {
 func (s *session) wakeBy(at time.Duration) {
 	if at = max(at, s.restUntil); at < s.wakeAt {
 		s.wakeAt = at
-		s.timer.Reset(at - uptime())
+		select {
+		case s.wakeMoved <- struct{}{}:
+		default:
+		}
 	}
 }
 
