@@ -166,7 +166,10 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 	var completed []*pb.Completed
 	// An empty string is a value too, so the encodings decide whether the columns of results are needed.
 	hasResults := slices.ContainsFunc(reports, func(r *report) bool { return r.result.encoding != unspecified })
-	byToken := map[uint64]*pb.Completed{}
+	byToken, sizes := map[uint64]*pb.Completed{}, map[uint64]int{}
+	for _, r := range reports {
+		sizes[r.lease.Token]++
+	}
 	for _, r := range reports {
 		l := r.lease
 		if r.progress != nil || r.output != nil {
@@ -180,9 +183,12 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 		} else if !r.ended.IsZero() {
 			c := byToken[l.Token]
 			if c == nil {
-				size := min(len(reports), 32)
+				size := sizes[l.Token]
 				c = &pb.Completed{Token: l.Token, ExecutionIds: make([]uint64, 0, size)}
 				c.StartedMs, c.EndedMs = make([]int64, 0, size), make([]int64, 0, size)
+				if hasResults {
+					c.Results, c.ResultEncodings = make([][]byte, 0, size), make([]pb.ResultEncoding, 0, size)
+				}
 				byToken[l.Token], completed = c, append(completed, c)
 			}
 			c.ExecutionIds = append(c.ExecutionIds, l.ID)

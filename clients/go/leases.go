@@ -105,7 +105,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 		upstreams[entry.ExecutionId] = slices.Concat(entry.Executions, entry.Others)
 	}
 	arrived, now := time.Now(), uptime()
-	st.lastBatch = now
+	st.lastBatch, s.waiting = now, slices.Grow(s.waiting, len(message.ExecutionIds))
 	for i, id := range message.ExecutionIds {
 		if earlier := s.byID[id]; earlier != nil {
 			if earlier.Token >= message.Token {
