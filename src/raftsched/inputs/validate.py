@@ -95,7 +95,7 @@ def check_text(text: str, max_length: int, field: str) -> None:
         raise InvalidField(
             f"{len(text)} characters are too many; at most {max_length} are allowed", field=field, limit=str(max_length)
         )
-    if _CONTROL.search(text):
+    if not text.isprintable() and _CONTROL.search(text):
         raise InvalidField("control characters are not allowed", field=field)
 
 

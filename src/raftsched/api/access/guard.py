@@ -291,10 +291,13 @@ class Guard:
             return await self.unary(method, behaviour, request, context)
         return response
 
-    async def in_parts(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+    def in_parts(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Awaitable[Any]:
         """Identifies the caller of a call that carries independent writes. `behaviour` passes each to `admit_part`."""
         if self._is_open(context):
-            return await behaviour(request, context)
+            return behaviour(request, context)
+        return self._identify_and_run(method, behaviour, request, context)
+
+    async def _identify_and_run(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         call = await self._identify_call(method, context)
         if call.identity.grant is None:
             await self.authorize(call, None)

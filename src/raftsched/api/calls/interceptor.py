@@ -84,12 +84,11 @@ class CallInterceptor(Interceptor):
 
     def __init__(self, guard: Guard | None = None, *, max_calls: int = MAX_CALLS) -> None:
         self._access = guard
-        self._max_calls = max_calls
-        self._calls = 0
+        self._admission = _Admission(max_calls)
         self._large_requests = LargeRequests()
         self._large_responses = LargeResponses()
         self.meters = CallMeters()
-        self.send_streams = SendStreams(self.meters)
+        self.send_streams = SendStreams(self.meters, self._admission)
         # Maps each method to its original handler and the wrapped handler. Only existing methods are cached, so the
         # size is bounded.
         self._wrapped: dict[str, tuple[Handler, Handler]] = {}
@@ -138,7 +137,7 @@ class CallInterceptor(Interceptor):
                         return await behaviour(request, context)
                 if not counted:
                     return await behaviour(request, context)
-                with self.meters.timed(method), _Admission(self):
+                with self.meters.timed(method), self._admission:
                     return await behaviour(request, context)
 
         deserializer = handler.request_deserializer
@@ -153,15 +152,11 @@ class CallInterceptor(Interceptor):
         if self._access is not None:
             behaviour = partial(self._access.in_parts, SEND_JOBS, behaviour)
 
-        async def call(request: Any, context: RpcContext) -> Any:
-            with _Admission(self):
-                return await behaviour(request, context)
-
         async def wrapped(_requests: Any, context: RpcContext) -> None:
             async with self._map_errors(context, SEND_JOBS):
                 if self._access is not None:
                     await self._access.preview(SEND_JOBS, context)
-                await self.send_streams.serve(call, context)
+                await self.send_streams.serve(behaviour, context)
 
         deserializer = _returning_errors(handler.request_deserializer, MAX_JOB_REQUEST_BYTES)
         return _parts(handler)[0](wrapped, deserializer, handler.response_serializer)
@@ -169,15 +164,7 @@ class CallInterceptor(Interceptor):
     @property
     def calls(self) -> int:
         """The number of public unary calls in flight."""
-        return self._calls
-
-    def enter_call(self) -> None:
-        if self._calls >= self._max_calls:
-            raise TooManyRequests(limit=str(self._max_calls))
-        self._calls += 1
-
-    def leave_call(self) -> None:
-        self._calls -= 1
+        return self._admission.calls
 
     @asynccontextmanager
     async def _map_errors(self, context: RpcContext, method: str) -> AsyncIterator[None]:
@@ -215,18 +202,19 @@ class CallInterceptor(Interceptor):
 
 
 class _Admission:
-    """A context manager that counts one call in flight. Raises TooManyRequests on entry if the limit is reached."""
+    """A context manager that counts the calls in flight. Raises TooManyRequests on entry if the limit is reached."""
 
-    __slots__ = ("_interceptor",)
-
-    def __init__(self, interceptor: CallInterceptor) -> None:
-        self._interceptor = interceptor
+    def __init__(self, max_calls: int) -> None:
+        self._max_calls = max_calls
+        self.calls = 0
 
     def __enter__(self) -> None:
-        self._interceptor.enter_call()
+        if self.calls >= self._max_calls:
+            raise TooManyRequests(limit=str(self._max_calls))
+        self.calls += 1
 
     def __exit__(self, *exc_info: object) -> None:
-        self._interceptor.leave_call()
+        self.calls -= 1
 
 
 async def _retry_not_found(call: Callable[[Any, RpcContext], Awaitable[Any]], request: Any, context: RpcContext) -> Any:

@@ -20,8 +20,9 @@ def key_of(request: Any) -> str:
     Even then a key is needed: the node proposes a command again if its result is late, and the command must take effect
     only once. No caller can repeat that key, so it releases itself (state/rules/requests/generated_ids.py).
     """
-    if request.HasField("request_id"):
-        return str(request.request_id)
+    request_id: str = request.request_id
+    if request_id or request.HasField("request_id"):
+        return request_id
     tag = uuid.uuid4().hex
     return f"auto.{tag}.{tag}"
 

@@ -4,6 +4,7 @@ The interceptor authorizes and counts each message like a unary call, so an open
 """
 
 import asyncio
+from contextlib import AbstractContextManager
 from itertools import takewhile
 from time import monotonic
 from typing import Any, cast
@@ -33,6 +34,7 @@ class _MessageContext(LastingContext):
         super().__init__(stream)
         self._metadata = [(key, value) for key, value in stream.invocation_metadata() or ()]
         self.caller = presented_caller(stream)
+        self.demands_role = getattr(stream, "demands_role", False)
         # Each send has its own trace context.
         self.has_no_trace = True
         self.deadline_s: float | None = None
@@ -45,10 +47,11 @@ class _MessageContext(LastingContext):
 
 
 class SendStreams:
-    """The open streams of one server. Only the event loop uses it."""
+    """The open streams of one server. Only the event loop uses it. Each message is handled inside `admission`."""
 
-    def __init__(self, meters: CallMeters) -> None:
+    def __init__(self, meters: CallMeters, admission: AbstractContextManager[None]) -> None:
         self._meters = meters
+        self._admission = admission
         self._streams = 0
         # The timeouts of the streams that wait for their client, with the time at which each ends, earliest first. They
         # share one timer, which runs at least while there are any.
@@ -116,10 +119,11 @@ class SendStreams:
     async def _respond(
         self, call: Behaviour, request: job_pb2.SendJobsRequest, context: _MessageContext
     ) -> job_pb2.SendJobsResponse:
-        began_s = monotonic()
-        context.deadline_s = began_s + request.timeout_ms / 1000 if request.timeout_ms else None
+        began_s, timeout_ms = monotonic(), request.timeout_ms
+        context.deadline_s = began_s + timeout_ms / 1000 if timeout_ms else None
         try:
-            response: job_pb2.SendJobsResponse = await call(request, cast("RpcContext", context))
+            with self._admission:
+                response: job_pb2.SendJobsResponse = await call(request, cast("RpcContext", context))
         except TooManyRequests as error:
             # A new stream would cost an overloaded node more than this response.
             refusal = job_pb2.CreateOutcome(error=outcome_error(error))
