@@ -77,19 +77,24 @@ def check_create(
     replaced: Container[int] = (),
     removed: Mapping[int, int] | None = None,
     traces: Sequence[str] = (),
+    listed: Sequence[command_pb2.NewJob] = (),
 ) -> CheckedJobs:
-    """Raises the errors of `apply_create_jobs`, and writes nothing. For `traces`, see JobColumns."""
+    """Raises the errors of `apply_create_jobs`, and writes nothing. For `traces`, see JobColumns.
+
+    `listed` replaces `command.jobs`, so that jobs without `upstream_positions` need not be copied into a command.
+    """
+    listed = listed or command.jobs[:]
     profiles = check_profiles(command)
     for number, new in enumerate(command.schedules):
         check_schedule(context, number, new)
     if command.key and len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
         raise InvalidField("is not 16 bytes", field="fingerprint")
-    jobs = _jobs_of(context, command, profiles)
+    jobs = columns(context.writer, command, listed) if listed else _packed_jobs(context, command, profiles)
     count = len(jobs.profiles)
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
         raise InvalidField(f"has {count} jobs; one call takes 1–{limits.BATCH_MAX_JOBS:,}", field="jobs")
     names = check_jobs(context, jobs, command, profiles, replaced)
-    plan = new_edges.check(context, command, profiles, removed)
+    plan = new_edges.check(context, listed, profiles, command.nodes, removed)
     workflows.check(command)
     sends = checked_sends(context, command, jobs, profiles)
     if sends and removed is not None:
@@ -145,9 +150,7 @@ def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProf
     return Done()
 
 
-def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:
-    if command.jobs:
-        return columns(context.writer, command)
+def _packed_jobs(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:
     if any(profile.dependency_rule for profile in profiles):
         raise InvalidField("cannot contain jobs with upstreams; list those in the field `jobs`", field="packed")
     return packed_columns(context.writer, command)

@@ -20,7 +20,7 @@ from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejec
 from raftsched.state.rules import audit
 from raftsched.state.rules.job_keys.checks import set_keys
 from raftsched.state.rules.requests import generated_ids, idempotency_keys
-from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, Known
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, Known, checksum_of
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
 
@@ -36,6 +36,8 @@ class _Request:
     job: command_pb2.NewJob
     key: bytes
     fingerprint: bytes
+    schedule: bytes
+    audit: bytes
 
 
 def is_single(create: command_pb2.CreateJobs) -> bool:
@@ -75,13 +77,13 @@ def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) ->
     repeating: list[_Request] = []
     seen: set[bytes | str] = set()
     for position, asked in enumerate(every):
-        one = _Request(position, asked, asked.job, asked.key, asked.fingerprint)
+        one = _Request(position, asked, asked.job, asked.key, asked.fingerprint, asked.schedule, asked.audit)
         if len(one.key) != _KEY_BYTES or len(one.fingerprint) != FINGERPRINT_BYTES or one.job.upstream_positions:
             raise InvalidField("must have a request id, and refer to no other request", field=f"requests[{position}]")
         unique = one.key, one.job.name or one.key
         (first if seen.isdisjoint(unique) else repeating).append(one)
         seen.update(unique)
-    _check_nested(every)
+    _check_nested(first + repeating)
     creation = _Creation(context, command.fire_below)
     creation.create(first)
     for one in repeating:
@@ -89,9 +91,9 @@ def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) ->
     return CreatedEach([*map(creation.results.__getitem__, range(count))])
 
 
-def _check_nested(requests: Sequence[command_pb2.CreateRequest]) -> None:
+def _check_nested(requests: Sequence[_Request]) -> None:
     try:
-        for schedule, policy, record in {(one.schedule, one.key_policy, one.audit) for one in requests}:
+        for schedule, policy, record in {(one.schedule, one.asked.key_policy, one.audit) for one in requests}:
             command_pb2.NewSchedule.FromString(schedule)
             command_pb2.KeyPolicy.FromString(policy)
             audit_pb2.AuditRecord.FromString(record)
@@ -114,7 +116,8 @@ class _Creation:
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
         for one in requests if known else ():
             if one.key in known:
-                self.results[one.position] = known[one.key].result_for(one.fingerprint, self._checksum(one))
+                checksum = checksum_of(self._context, (one.job.payload,))
+                self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
         if not (new := [one for one in requests if one.key not in known]):
             return
         if isinstance(checked := self._check(new), CheckedJobs):
@@ -128,13 +131,10 @@ class _Creation:
             for one in alone.values():
                 self.create([one])
 
-    def _checksum(self, one: _Request) -> bytes:
-        return idempotency_keys.checksum_of(self._context, (one.job.payload,))
-
     def _check(self, requests: Sequence[_Request]) -> CheckedJobs | Rejected:
         try:
-            joined = _joined(requests, self._fire_below)
-            return check_create(self._context, joined, traces=[one.asked.trace for one in requests])
+            joined, traces = _joined(requests, self._fire_below), [one.asked.trace for one in requests]
+            return check_create(self._context, joined, traces=traces, listed=[one.job for one in requests])
         except FATAL:
             raise
         except RaftschedError as error:
@@ -149,13 +149,14 @@ class _Creation:
             for job, is_merged in zip(created.job_ids, created.merged or [False] * len(requests), strict=True)
         ]
         self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
-        each = zip(requests, made, strict=True)
-        known = [Known(one.fingerprint, result.job_ids, result.merged, self._checksum(one)) for one, result in each]
-        idempotency_keys.remember_each(
-            context, [one.key for one in requests], known, [one.asked.id_tags for one in requests]
-        )
+        known = [
+            Known(one.fingerprint, result.job_ids, result.merged, checksum_of(context, (payload,)))
+            for one, result, payload in zip(requests, made, checked.jobs.payloads, strict=True)
+        ]
+        tags = [one.asked.id_tags for one in requests]
+        idempotency_keys.remember_each(context, [one.key for one in requests], known, tags)
         # Adjacent requests with the same caller, namespace and name share an audit record.
-        labels = [(one.asked.audit, bool(one.asked.schedule)) for one in requests]
+        labels = [(one.audit, bool(one.schedule)) for one in requests]
         for (audited, has_schedule), run in groupby(zip(labels, made, strict=True), itemgetter(0)):
             results = [result for _, result in run]
             merged = sum(bool(result.merged) for result in results) if created.merged else 0
@@ -169,17 +170,17 @@ class _Creation:
 def _may_conflict(one: _Request) -> bool:
     """Whether a well-formed request can fail because of other jobs, or of calendars."""
     is_restricted = command_pb2.KeyPolicy.FromString(one.asked.key_policy).queues
-    return bool(is_restricted or one.job.name or one.asked.schedule or one.job.upstreams)
+    return bool(is_restricted or one.job.name or one.schedule or one.job.upstreams)
 
 
 def _joined(requests: Sequence[_Request], fire_below: int) -> command_pb2.CreateJobs:
-    """Returns the command that creates the jobs of all requests atomically."""
-    joined = command_pb2.CreateJobs(jobs=[one.job for one in requests], fire_below=fire_below)
+    """Returns the command for the jobs of all requests. They stay in their requests, and are made to refer to it."""
+    joined = command_pb2.CreateJobs(fire_below=fire_below)
     profiles: dict[bytes, int] = {}
     schedules: dict[bytes, int] = {}
-    for job, one in zip(joined.jobs, requests, strict=True):
-        job.profile = profiles.setdefault(one.asked.profile, len(profiles))
-        job.schedule = 1 + schedules.setdefault(schedule, len(schedules)) if (schedule := one.asked.schedule) else 0
+    for one in requests:
+        one.job.profile = profiles.setdefault(one.asked.profile, len(profiles))
+        one.job.schedule = 1 + schedules.setdefault(one.schedule, len(schedules)) if one.schedule else 0
     joined.profiles.extend(profiles)
     joined.schedules.extend(map(command_pb2.NewSchedule.FromString, schedules))
     joined.delayed.extend([at for at, one in enumerate(requests) if one.asked.is_delayed])

@@ -38,7 +38,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             field="create",
         )
     check_jobs(context, jobs, create, profiles)
-    if new_edges.check(context, create, profiles) is not None:
+    if new_edges.check(context, create.jobs, profiles) is not None:
         raise InvalidField("must contain only jobs without upstreams", field="create")
     sends = checked_sends(context, create, jobs, profiles)
 

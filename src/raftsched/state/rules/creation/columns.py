@@ -52,9 +52,9 @@ class JobColumns:
         )
 
 
-def columns(writer: Writer, command: command_pb2.CreateJobs) -> JobColumns:
-    """Returns the jobs of `command.jobs`, which has one message per job. Raises InvalidField."""
-    jobs = command.jobs[:]
+def columns(writer: Writer, command: command_pb2.CreateJobs, jobs: Sequence[command_pb2.NewJob] = ()) -> JobColumns:
+    """Returns the command's `jobs`, by default those of `command.jobs`. Raises InvalidField."""
+    jobs = jobs or command.jobs[:]
     return JobColumns(
         [*map(attrgetter("profile"), jobs)],
         [*map(attrgetter("schedule"), jobs)],

@@ -20,12 +20,10 @@ from raftsched.v1 import event_pb2
 
 def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> list[int]:
     """Interns the profiles that the jobs use, and returns the id of each job's profile."""
-    used = sorted(set(jobs.profiles))
-    serialized = [*map(command.profiles[:].__getitem__, used)]
-    distinct = [*dict.fromkeys(serialized)]
+    serialized = command.profiles[:]
+    distinct = [*dict.fromkeys(map(serialized.__getitem__, sorted(set(jobs.profiles))))]
     interned = dict(zip(distinct, context.catalog.intern_profiles(distinct), strict=True))
-    by_position = dict(zip(used, map(interned.__getitem__, serialized), strict=True))
-    return [*map(by_position.__getitem__, jobs.profiles)]
+    return [interned[serialized[at]] for at in jobs.profiles]
 
 
 def intern_schedules(

@@ -71,8 +71,9 @@ class Plan:
 
 def check(
     context: ApplyContext,
-    command: command_pb2.CreateJobs,
+    jobs: Sequence[command_pb2.NewJob],
     profiles: Sequence[command_pb2.Profile],
+    nodes: Sequence[str] = (),
     removed: Mapping[int, int] | None = None,
 ) -> Plan | None:
     """Validates the dependencies, and returns their plan, or None if no job has any.
@@ -82,10 +83,10 @@ def check(
     """
     rules = {}
     of_profile = [profile.dependency_rule for profile in profiles]
-    if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in command.jobs):
+    if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in jobs):
         return None
     known_rules = _RULES if context.level >= levels.ERROR_STEPS else _RULES_BEFORE_LEVEL_4
-    for number, job in enumerate(command.jobs):
+    for number, job in enumerate(jobs):
         rule = of_profile[job.profile]
         if rule or job.upstreams or job.upstream_positions:
             if rule not in known_rules or not (job.upstreams or job.upstream_positions) or job.schedule:
@@ -96,14 +97,14 @@ def check(
             rules[number] = rule
     if not rules:
         return None
-    outside, inside = _edges(command, rules)
+    outside, inside = _edges(jobs, rules)
     upstreams = _find(context, outside, removed or {})
     order = list(rules)
     if any(inside.values()):
-        by_position = [inside.get(number, []) for number in range(len(command.jobs))]
-        names = command.nodes or [f"jobs[{number}]" for number in range(len(command.jobs))]
+        by_position = [inside.get(number, []) for number in range(len(jobs))]
+        names = nodes or [f"jobs[{number}]" for number in range(len(jobs))]
         order = [number for number in topological_order(by_position, names, "jobs") if number in rules]
-    recurring = {number for number, job in enumerate(command.jobs) if job.schedule}
+    recurring = {number for number, job in enumerate(jobs) if job.schedule}
     for number in order:
         if not upstreams.recurring.isdisjoint(outside[number]) or not recurring.isdisjoint(inside[number]):
             recurring.add(number)
@@ -157,12 +158,12 @@ def write(context: ApplyContext, plan: Plan, job_ids: Sequence[int]) -> None:
 
 
 def _edges(
-    command: command_pb2.CreateJobs, rules: dict[int, int]
+    jobs: Sequence[command_pb2.NewJob], rules: dict[int, int]
 ) -> tuple[dict[int, list[bytes]], dict[int, list[int]]]:
     """Returns each job's upstreams, in the form of Plan.outside and Plan.inside. Raises InvalidField."""
-    outside, inside, total, count = {}, {}, 0, len(command.jobs)
+    outside, inside, total, count = {}, {}, 0, len(jobs)
     for number in rules:
-        job, where = command.jobs[number], f"jobs[{number}].dependencies"
+        job, where = jobs[number], f"jobs[{number}].dependencies"
         check_column(job.upstreams, f"{where}.job_ids")
         ids, positions = id_columns.split_ids(job.upstreams), job.upstream_positions[:]
         if len(set(ids)) != len(ids) or len(set(positions)) != len(positions):
