@@ -142,16 +142,15 @@ class Comparison:
         depends = job.WhichOneof("schedule") in (None, "dependencies")
         rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if depends else 0
         settings = job_settings(job, recurring=recurs(job), dependency_rule=rule)
-        profile, labels = command_pb2.Profile.FromString(profile_bytes(settings)), dict(job.labels)
+        serialized, labels = profile_bytes(settings), dict(job.labels)
+        profile = command_pb2.Profile.FromString(serialized)
         is_same = (profile, job.payload, labels) == (stored.profile, stored.payload, stored.row.labels)
         if is_same and not self.changes_schedule:
             return []
         row = replace(stored.row, labels=labels)
-        wait = stored.wait if depends else None
-        old = comparable_message(stored)
-        new = comparable_message(
-            replace(stored, row=row, profile=profile, schedule=self._schedule, payload=job.payload, wait=wait)
-        )
+        changed = replace(stored, row=row, serialized_profile=serialized, schedule=self._schedule, payload=job.payload)
+        changed.wait = stored.wait if depends else None
+        old, new = comparable_message(stored), comparable_message(changed)
         if job.HasField("run_at"):
             new.run_at.CopyFrom(job.run_at)
         elif depends and stored.schedule is not None:

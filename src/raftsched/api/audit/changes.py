@@ -62,9 +62,9 @@ def job_differences(stored: WholeJob, update: command_pb2.UpdateJob) -> list[Aud
     if update.changes_schedule:
         row = replace(row, scheduled_for_ms=new.due_ms)
         schedule = next((command_pb2.Schedule.FromString(one.schedule) for one in update.settings.schedules), None)
-    profile = command_pb2.Profile.FromString(update.settings.profiles[0])
+    profile = update.settings.profiles[0]
     payload = new.payload if update.changes_payload else stored.payload
-    updated = replace(stored, row=row, profile=profile, schedule=schedule, payload=payload)
+    updated = replace(stored, row=row, serialized_profile=profile, schedule=schedule, payload=payload)
     return differences(comparable_message(stored), comparable_message(updated))
 
 

@@ -61,10 +61,16 @@ class Admission:
         self._turn = 0
         self._warned_s = -math.inf
 
+    def try_enter(self, cost: int) -> bool:
+        """Admits a call unless it would have to wait. If it is admitted, `leave` must follow."""
+        if self._admitted_cost >= WINDOW:
+            return False
+        self._admitted_cost += min(cost, LARGEST_SHARE)
+        return True
+
     async def enter(self, namespace: str, cost: int, timeout_s: float) -> None:
         """Returns when the call is admitted, after which `leave` must follow. Raises TooManyRequests."""
-        if self._admitted_cost < WINDOW:
-            self._admitted_cost += min(cost, LARGEST_SHARE)
+        if self.try_enter(cost):
             return
         loop = asyncio.get_running_loop()
         now_s, most_s = loop.time(), min(LONGEST_WAIT_S, timeout_s * _WAIT_FRACTION)

@@ -42,6 +42,8 @@ from raftsched.v1 import job_pb2
 # A retried request must have the same fingerprint in every release. Change this byte if the fingerprint's input ever
 # changes.
 _FINGERPRINT_VERSION = b"\x02"
+# Copying a hash is faster than creating one.
+_EMPTY_FINGERPRINT = blake2b(_FINGERPRINT_VERSION, digest_size=16)
 # One job's header in the fingerprint: profile index, schedule index, requested time, name length, payload length,
 # number of labels.
 _FINGERPRINT_JOB = struct.Struct(">IIqIII")
@@ -141,10 +143,10 @@ class CommandBuilder:
         self._times: dict[tuple[str, bytes, str], Times] = {}
         # The columns, with an item for each job. `_hashed_labels` has the labels as the fingerprint has them.
         self._shared: list[_Shared] = []
-        self._profiles: list[bytes] = []
-        self._names: list[str] = []
-        self._payloads: list[bytes] = []
-        self._job_keys: list[str] = []
+        self.profiles: list[bytes] = []
+        self.names: list[str] = []
+        self.payloads: list[bytes] = []
+        self.job_keys: list[str] = []
         self._label_counts: list[int] = []
         self._hashed_labels: list[bytes] = []
         # For each label key, the values by the position of their job.
@@ -174,12 +176,12 @@ class CommandBuilder:
             rest: self._add_rest(*rest, waits_for, self._caches_crons or len(jobs) > 1) for rest in dict.fromkeys(rests)
         }
         self._shared += (shared := [*map(distinct.__getitem__, rests)])
-        self._profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
+        self.profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
         _check_texts(names, limits.NAME_MAX_LENGTH, "name")
         self._count_payloads(payloads)
-        self._names += names
-        self._payloads += payloads
-        self._job_keys += keys
+        self.names += names
+        self.payloads += payloads
+        self.job_keys += keys
 
     def finish(
         self, key_namespace: str, key: str, *, nodes: Sequence[str] = (), packs: bool = False
@@ -190,16 +192,16 @@ class CommandBuilder:
         """
         command = command_pb2.Command()
         create = command.create_jobs
-        indexes = {profile: index for index, profile in enumerate(dict.fromkeys(self._profiles))}
-        profiles = [*map(indexes.__getitem__, self._profiles)]
+        indexes = {profile: index for index, profile in enumerate(dict.fromkeys(self.profiles))}
+        profiles = [*map(indexes.__getitem__, self.profiles)]
         schedules, _, due_ms, _, policies, delayed, upstreams, positions = zip(*self._shared, strict=True)
         hashed = self._hashed_jobs(profiles)
         if packs and not any(upstreams):
             create.packed.profiles.extend(profiles)
             create.packed.schedules.extend(schedules)
             create.packed.due_ms.extend(due_ms)
-            create.packed.names.extend(self._names)
-            create.packed.payloads.extend(self._payloads)
+            create.packed.names.extend(self.names)
+            create.packed.payloads.extend(self.payloads)
             for label, values in sorted(self._labels.items()):
                 create.packed.labels.add(key=label, jobs=[*values], values=[*values.values()])
         else:
@@ -214,12 +216,12 @@ class CommandBuilder:
         create.nodes.extend(nodes)
         create.profiles.extend(indexes)
         self._schedules.copy_to(create)
-        if any(self._job_keys):
-            set_keys(create, self._job_keys, policies)
+        if any(self.job_keys):
+            set_keys(create, self.job_keys, policies)
         # So far the fingerprint covers only each job's indexes into the lists of profiles and schedules.
         hashed += map(_length_prefixed, (*map(str.encode, nodes), *indexes, *self._schedules.indexes))
         create.key_namespace, create.key = key_namespace, key
-        create.fingerprint = _fingerprint(b"".join(hashed), self._job_keys, policies)
+        create.fingerprint = _fingerprint(b"".join(hashed), self.job_keys, policies)
         return command
 
     def finish_each(self, many: command_pb2.CreateMany) -> list[command_pb2.CreateRequest]:
@@ -227,30 +229,29 @@ class CommandBuilder:
 
         Returns the requests, which still lack their request id, trace and audit record.
         """
-        columns = self._hashed_jobs(repeat(0)), self._profiles, self._job_keys, self._shared
-        requests = [
-            many.requests.add(
-                fingerprint=_fingerprint(hashed + _length_prefixed(profile), [key], [shared.key_policy]),
-                profile=profile,
-                is_delayed=shared.is_delayed,
-                job_key=key,
-                key_policy=shared.key_policy,
-            )
-            for hashed, profile, key, shared in zip(*columns, strict=True)
-        ]
+        columns = self._hashed_jobs(repeat(0)), self.profiles, self.job_keys, self._shared
+        add = many.requests.add
+        requests = [add() for _ in self._shared]
+        for request, hashed, profile, key, shared in zip(requests, *columns, strict=True):
+            request.fingerprint = _fingerprint(hashed + _length_prefixed(profile), (key,), (shared.key_policy,))
+            request.profile, request.is_delayed = profile, shared.is_delayed
+            if key or shared.key_policy:
+                request.job_key, request.key_policy = key, shared.key_policy
         self._fill([one.job for one in requests])
         return requests
 
     def _fill(self, rows: Sequence[command_pb2.NewJob]) -> None:
-        for row, shared, name, payload in zip(rows, self._shared, self._names, self._payloads, strict=True):
-            row.due_ms, row.name, row.payload = shared.due_ms, name, payload
+        for row, shared, name, payload in zip(rows, self._shared, self.names, self.payloads, strict=True):
+            row.due_ms, row.payload = shared.due_ms, payload
+            if name:
+                row.name = name
         for label, values in self._labels.items():
             for at, value in values.items():
                 rows[at].labels[label] = value
 
     def _hashed_jobs(self, profiles: Iterable[int]) -> list[bytes]:
         """Returns each job's input to the fingerprint, without its upstreams."""
-        columns = self._shared, map(str.encode, self._names), self._payloads, self._label_counts, self._hashed_labels
+        columns = self._shared, map(str.encode, self.names), self.payloads, self._label_counts, self._hashed_labels
         return [
             _FINGERPRINT_JOB.pack(at, one.schedule, one.asked_ms, len(name), len(payload), count)
             + name
@@ -334,7 +335,9 @@ def _fingerprint(hashed: bytes, keys: Sequence[str], policies: Sequence[bytes]) 
     if any(keys):
         # No key contains a line break.
         hashed += _length_prefixed("\n".join(keys).encode()) + bytes(map(len, policies)) + b"".join(policies)
-    return blake2b(_FINGERPRINT_VERSION + hashed, digest_size=16).digest()
+    fingerprint = _EMPTY_FINGERPRINT.copy()
+    fingerprint.update(hashed)
+    return fingerprint.digest()
 
 
 def _seeds(kinds: Sequence[str], schedules: Sequence[bytes], names: Sequence[str]) -> Sequence[str | None]:

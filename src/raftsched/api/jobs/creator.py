@@ -77,17 +77,18 @@ class Creator:
         Sends with the same job key take effect in order. Raises only errors that concern the whole call, such as
         TooManyRequests.
         """
-        jobs, size_bytes, has_keys, are_one_offs = [send.request.job for send in sends], 0, False, True
-        for job in jobs:
-            size_bytes += job.ByteSize()
-            has_keys |= bool(job.key)
-            are_one_offs &= job.WhichOneof("schedule") in _ONE_OFF
-        has_bulky = size_bytes > BULKY_BYTES and any(job.ByteSize() > BULKY_BYTES for job in jobs)
+        size_bytes, has_bulky, has_keys, are_one_offs = 0, False, False, True
+        for send in sends:
+            size_bytes += len(send.serialized_job)
+            has_bulky |= len(send.serialized_job) > BULKY_BYTES
+            has_keys |= bool(send.job.key)
+            are_one_offs &= send.job.WhichOneof("schedule") in _ONE_OFF
         cost = len(sends) + size_bytes // BYTES_PER_COST
         admission = self._bulky_admission if has_bulky else self._admission
-        await admission.enter(jobs[0].namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
+        if not admission.try_enter(cost):
+            await admission.enter(sends[0].job.namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
         try:
-            queues = await self._key_queues(jobs, context) if has_keys else ()
+            queues = await self._key_queues([send.job for send in sends], context) if has_keys else ()
             if are_one_offs and not has_bulky and not self._gate.may_refuse():
                 applied = await self._batches.submit(sends, queues, context)
             else:
@@ -98,9 +99,14 @@ class Creator:
         for at, send in enumerate(sends):
             if at and not at % _YIELD_EVERY:
                 await asyncio.sleep(0)
-            if error := await self._respond(send, *applied[at], responses[at], context):
-                error.field = single_job_field(error.field)
-                errors[at] = error
+            result, job = applied[at]
+            if isinstance(result, KeyConflict):
+                result, job = await self._resolve_conflict(send, result, context)
+            if isinstance(result, Rejected):
+                result.error.field = single_job_field(result.error.field)
+                errors[at] = result.error
+            else:
+                self._respond(send, result, job, responses[at])
         return errors
 
     async def _submit_each(self, sends: Sequence[Send], queues: Sequence[str], context: RpcContext) -> list[Applied]:
@@ -122,7 +128,7 @@ class Creator:
     async def _convert_send(self, send: Send, queues: Sequence[str], context: RpcContext) -> command_pb2.Command:
         if not send.request.HasField("job"):
             raise InvalidField("A job is required.", field="job")
-        command = await self._convert(send.request, [send.request.job], context)
+        command = await self._convert(send.request, [send.job], context)
         command.trace = send.trace
         _restrict_keys(command, queues)
         return command
@@ -144,22 +150,14 @@ class Creator:
             await require_level(levels.JOB_KEYS, self._gate, context)
         return await allowed_queues(self._gate, context, jobs)
 
-    async def _respond(
-        self,
-        send: Send,
-        result: Result,
-        job: ListedJob | None,
-        response: job_pb2.CreateJobResponse,
-        context: RpcContext,
-    ) -> RaftschedError | None:
-        if isinstance(result, Rejected):
-            return result.error
-        if isinstance(result, KeyConflict):
-            repeated = await _or_error(partial(self._repeated, batch=False), [send.request.job], result, context)
-            if isinstance(repeated, RaftschedError):
-                return repeated
-            with self._core.store.read() as view:
-                result, job = repeated, read_created(view, repeated)
+    async def _resolve_conflict(self, send: Send, conflict: KeyConflict, context: RpcContext) -> Applied:
+        repeated = await _or_error(partial(self._repeated, batch=False), [send.job], conflict, context)
+        if isinstance(repeated, RaftschedError):
+            return Rejected(repeated), None
+        with self._core.store.read() as view:
+            return repeated, read_created(view, repeated)
+
+    def _respond(self, send: Send, result: Result, job: ListedJob | None, response: job_pb2.CreateJobResponse) -> None:
         assert isinstance(result, JobsCreated)
         if send.id_only:
             response.job.id = result.job_ids[0]
@@ -168,12 +166,9 @@ class Creator:
                 response.job.CopyFrom(removed_job(view, result.job_ids[0]))
         else:
             fill_job(response.job, job)
-        response.existed, response.merged, response.index = (
-            result.existed,
-            any(result.merged),
-            self._gate.response_index,
-        )
-        return None
+        response.index = self._gate.response_index
+        if result.existed or result.merged:
+            response.existed, response.merged = result.existed, any(result.merged)
 
     async def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, context: RpcContext, *, batch: bool

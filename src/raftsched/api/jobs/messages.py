@@ -121,14 +121,30 @@ def job_without_payload(record: JobRecord) -> job_pb2.Job:
     return job
 
 
+@lru_cache(maxsize=256)
+def _progress(state: int, created_ms: int, run_at_ms: int | None, next_run_ms: int | None) -> bytes:
+    """Returns a serialized Job with only its state and these times, which jobs that are sent together share."""
+    job = job_pb2.Job(state=cast("job_pb2.JobState", state))
+    _set_time(job.create_time, created_ms)
+    if run_at_ms is not None:
+        _set_time(job.run_at, run_at_ms)
+    if next_run_ms is not None:
+        _set_time(job.next_run_time, next_run_ms)
+    return job.SerializeToString()
+
+
 def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
-    row, profile, schedule = record.row, record.profile, record.schedule
-    job.MergeFromString(_settings(profile_rows.split(profile.SerializeToString())[0]))
-    job.tenant, job.concurrency_key = profile.tenant, profile.concurrency_key
-    job.id, job.pause_note = record.id, record.pause_note
-    job.state = cast("job_pb2.JobState", record.state)
-    job.last_execution_id, job.workflow_id = row.last_execution, record.workflow
-    _set_time(job.create_time, row.created_ms)
+    row, schedule = record.row, record.schedule
+    settings, tenant, concurrency_key = profile_rows.split(record.serialized_profile)
+    run_at_ms = row.scheduled_for_ms if schedule is None and record.wait is None else None
+    next_run_ms = row.scheduled_for_ms if record.waits else None
+    job.MergeFromString(_settings(settings) + _progress(record.state, row.created_ms, run_at_ms, next_run_ms))
+    job.id, job.tenant = record.id, tenant.decode()
+    # Setting a field takes far longer than testing its value.
+    if concurrency_key:
+        job.concurrency_key = concurrency_key.decode()
+    if row.last_execution or record.workflow or record.pause_note:
+        job.last_execution_id, job.workflow_id, job.pause_note = row.last_execution, record.workflow, record.pause_note
     if row.name:
         job.name = row.name
     if row.labels:
@@ -137,8 +153,8 @@ def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
         _set_time(job.cancel_time, row.cancelled_ms)
     if paused_ms := record.paused_ms or record.completed_paused_ms:
         _set_time(job.pause_time, paused_ms)
-    if parent := _parent(record.parent):
-        job.parent.CopyFrom(parent)
+    if record.parent:
+        job.parent.job_id, job.parent.execution_id = record.parent.job, record.parent.execution
     if record.key:
         job.key, job.sends = record.key, record.sends
     if record.step is not None:
@@ -146,13 +162,9 @@ def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
     if record.wait is not None:
         job.dependencies.job_ids.extend(id_columns.unpack_ids(record.wait.upstreams))
         job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
-        job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
-    elif schedule is None:
-        _set_time(job.run_at, row.scheduled_for_ms)
-    else:
-        _describe_recurrence(job, profile, schedule)
-    if record.waits:
-        _set_time(job.next_run_time, row.scheduled_for_ms)
+        job.overlap = cast("job_pb2.OverlapPolicy", record.profile.overlap)
+    elif schedule is not None:
+        _describe_recurrence(job, record.profile, schedule)
     if record.last_execution_row is not None:
         job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row), record.last_waiting))
 

@@ -6,8 +6,8 @@ Admission control bounds its size.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import NamedTuple
 
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
@@ -15,12 +15,13 @@ from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.core_gate import CoreGate, remaining_s
-from raftsched.api.jobs.convert import CommandBuilder, parts_of
+from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model.errors import OutcomeUnknown, RaftschedError
 from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, get_one_offs_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
@@ -33,17 +34,23 @@ _TIMEOUT_RESOLUTION_S = 0.02
 
 # A send's result, and its job as `read_created` returns it.
 Applied = tuple[Result, ListedJob | None]
+# What the response to a valid send needs of it: its serialized profile, payload, job key and `id_only`.
+_Valid = tuple[bytes, bytes, str, bool]
 
 
-class Send(NamedTuple):
+class Send:
     """A request for one job. Its trace context applies if the call has none. For `id_only`, see job.proto."""
 
-    request: job_pb2.CreateJobRequest
-    trace: str = ""
-    id_only: bool = False
+    __slots__ = ("id_only", "job", "request", "serialized_job", "trace")
+
+    def __init__(self, request: job_pb2.CreateJobRequest, trace: str = "", id_only: bool = False) -> None:
+        self.request, self.trace, self.id_only = request, trace, id_only
+        self.job = request.job
+        self.serialized_job = self.job.SerializeToString()
 
 
-class _Call(NamedTuple):
+@dataclass(slots=True)
+class _Call:
     sends: Sequence[Send]
     # The serialized Caller.
     caller: bytes
@@ -85,7 +92,7 @@ class SendBatches:
             alike.setdefault(round(call.timeout_s / _TIMEOUT_RESOLUTION_S), []).append(call)
         timers = [loop.call_later(some[0].timeout_s, _expire, some) for some in alike.values()]
         try:
-            applied = iter(await self._submit_all(calls) if calls else ())
+            applied = await self._submit_all(calls) if calls else []
         except Exception as error:  # noqa: BLE001 - each call raises it
             for call in calls:
                 if not call.applied.done():
@@ -94,45 +101,48 @@ class SendBatches:
         finally:
             for timer in timers:
                 timer.cancel()
+        stop = 0
         for call in calls:
-            own = [next(applied) for _ in call.sends]
+            start, stop = stop, stop + len(call.sends)
             if not call.applied.done():
-                call.applied.set_result(own)
+                call.applied.set_result(applied[start:stop])
 
     async def _submit_all(self, calls: Sequence[_Call]) -> list[Applied]:
         command, sends = command_pb2.Command(), [(call, send) for call in calls for send in call.sends]
-        errors = _convert(sends, self._wall_ms(), command.create_many)
-        id_only = [send.id_only for (_, send), error in zip(sends, errors, strict=True) if error is None]
+        converted = _convert(sends, self._wall_ms(), command.create_many)
         applied: Sequence[Applied] = ()
-        if id_only:
-            timeout_s = max(call.timeout_s for call in calls)
-            result, found = await self._gate.submit_creates(command, partial(_read_each, command, id_only), timeout_s)
-            applied = found or [(result, None)] * len(id_only)
-        valid = iter(applied)
-        return [next(valid) if error is None else (Rejected(error), None) for error in errors]
+        if valid := [one for one in converted if isinstance(one, tuple)]:
+            timeout_s = max([call.timeout_s for call in calls])
+            result, found = await self._gate.submit_creates(command, partial(_read_each, valid), timeout_s)
+            applied = found or [(result, None)] * len(valid)
+        of_valid = iter(applied)
+        return [next(of_valid) if isinstance(one, tuple) else (Rejected(one), None) for one in converted]
 
 
 def _convert(
     sends: Sequence[tuple[_Call, Send]], now_ms: int, many: command_pb2.CreateMany
-) -> list[RaftschedError | None]:
-    """Adds a request for each valid send. Returns each send's error, or None. Invalid sends are found by bisection."""
-    builder, jobs = CommandBuilder(now_ms, allows_keys=True), [send.request.job for _, send in sends]
+) -> list[_Valid | RaftschedError]:
+    """Adds a request for each valid send, and returns the errors of the others. Those are found by bisection."""
+    builder = CommandBuilder(now_ms, allows_keys=True)
     try:
         request_ids = [_checked_id(send.request) for _, send in sends]
-        builder.add_all(parts_of(jobs))
+        builder.add_all([*map(JobParts.FromString, [send.serialized_job for _, send in sends])])
     except RaftschedError:
         if half := len(sends) // 2:
             return _convert(sends[:half], now_ms, many) + _convert(sends[half:], now_ms, many)
         return [_error_of(sends[0][1].request, now_ms)]
-    for (call, send), job, request_id, request in zip(sends, jobs, request_ids, builder.finish_each(many), strict=True):
-        namespace = job.namespace or DEFAULT_NAMESPACE
+    columns = sends, builder.names, request_ids, builder.finish_each(many)
+    for (call, send), name, request_id, request in zip(*columns, strict=True):
+        namespace = send.job.namespace or DEFAULT_NAMESPACE
         request.key = keys.idempotency(namespace, request_id)
         request.id_tags = tags_of(request_id)
-        request.trace = call.trace or send.trace
-        request.audit = _audit_record(call.caller, namespace, job.name)
-        if call.queues and job.key:
+        request.audit = _audit_record(call.caller, namespace, name)
+        if trace := call.trace or send.trace:
+            request.trace = trace
+        if call.queues and request.job_key:
             request.key_policy += command_pb2.KeyPolicy(queues=call.queues).SerializeToString()
-    return [None] * len(sends)
+    id_only = [send.id_only for _, send in sends]
+    return [*zip(builder.profiles, builder.payloads, builder.job_keys, id_only, strict=True)]
 
 
 def _checked_id(request: job_pb2.CreateJobRequest) -> str:
@@ -164,18 +174,18 @@ def _expire(calls: Sequence[_Call]) -> None:
             call.applied.set_result([(Rejected(OutcomeUnknown()), None)] * len(call.sends))
 
 
-def _read_each(command: command_pb2.Command, id_only: Sequence[bool], view: View, created: Result) -> list[Applied]:
+def _read_each(sends: Sequence[_Valid], view: View, created: Result) -> list[Applied]:
     assert isinstance(created, CreatedEach)
-    each = [*zip(command.create_many.requests, created.results, id_only, strict=True)]
-    plain = {
-        at: result.job_ids[0]
-        for at, (request, result, flag) in enumerate(each)
-        if isinstance(result, JobsCreated) and not (flag or result.existed or request.job_key)
-    }
-    records = get_one_offs_as_created(view, {job: each[at][0] for at, job in plain.items()})
+    each = [*zip(sends, created.results, strict=True)]
+    # The id of each send's job if that is new, has no job key, and is wanted whole. Otherwise 0.
+    plain = [
+        result.job_ids[0] if isinstance(result, JobsCreated) and not (id_only or job_key or result.existed) else 0
+        for (_, _, job_key, id_only), result in each
+    ]
+    records = get_one_offs_as_created(view, {job: send[:2] for job, send in zip(plain, sends, strict=True) if job})
     return [
-        (result, records.get(plain[at]) if at in plain else read_created(view, result, id_only=flag))
-        for at, (_, result, flag) in enumerate(each)
+        (result, records.get(job) if job else read_created(view, result, id_only=id_only))
+        for ((_, _, _, id_only), result), job in zip(each, plain, strict=True)
     ]
 
 

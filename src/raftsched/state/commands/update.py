@@ -34,6 +34,7 @@ from raftsched.store.executions import families
 from raftsched.store.jobs import job_table, payloads, schedule_records
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
 # The most unfinished executions that can be given a copy of the old payload. With more, a payload change is rejected.
@@ -136,7 +137,7 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     packed_job, job_row = job_lookup.find(context, command.job)
     digest = payloads.stored_digest(context.writer, context.tables.payloads, packed_job)
     payload = digest or _payload(context, packed_job, job_row)
-    if etag_of(context.writer, job_row, payload, _every_ms(context, job_row)) != command.etag:
+    if etag_of(id_gaps.in_force(context.writer), job_row, payload, _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return

@@ -26,7 +26,7 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.step_names import StepName, step_name
-from raftsched.store.meta import sweep_rows
+from raftsched.store.meta import id_gaps, sweep_rows
 from raftsched.v1 import job_pb2
 
 _CACHED_PROFILES = 1_024
@@ -47,7 +47,7 @@ class JobRecord:
     id: int
     row: rows.JobRow
     state: int
-    profile: command_pb2.Profile
+    serialized_profile: bytes
     schedule: command_pb2.Schedule | None
     # Set while the job is paused.
     paused_ms: int = 0
@@ -69,6 +69,11 @@ class JobRecord:
     sends: int = 0
     # The wait in which the newest execution is suspended.
     last_waiting: families.Wait | None = None
+
+    @property
+    def profile(self) -> command_pb2.Profile:
+        """The message is cached and shared, so callers must not change it."""
+        return _decoded_profile(self.serialized_profile)
 
     @property
     def waits(self) -> bool:
@@ -109,7 +114,7 @@ def get_listed_job(view: View, job: int) -> ListedJob | None:
 def get_whole_job(view: View, job: int) -> WholeJob | None:
     if (job_row := job_table.get(view, keys.pack_id(job))) is None:
         return None
-    record = _with_etag(view, _record(WholeJob, view, job, job_row), job_row)
+    record = _with_etag(view, _record(WholeJob, view, job, job_row), job_row, id_gaps.in_force(view))
     record.payload = record.small_payload or _payload(view, record)
     return record
 
@@ -128,14 +133,18 @@ def get_job_as_created(view: View, job: int) -> ListedJob | None:
     return listed_record(view, job, job_row)
 
 
-def get_one_offs_as_created(view: View, requests: Mapping[int, command_pb2.CreateRequest]) -> dict[int, ListedJob]:
-    """Like `get_job_as_created` for one-offs without job keys, by id. Their requests save all reads but one."""
-    records = {}
-    for packed_job, job_row in job_table.get_many(view, map(keys.pack_id, requests)):
-        row, request = rows.JobRow.unpack(job_row), requests[job := keys.unpack_id(packed_job)]
+def get_one_offs_as_created(view: View, sent: Mapping[int, tuple[bytes, bytes]]) -> dict[int, ListedJob]:
+    """Like `get_job_as_created` for one-offs without job keys, by id.
+
+    `sent` has each job's serialized profile and its payload, which need not be read then.
+    """
+    records, gaps = {}, id_gaps.in_force(view) if sent else []
+    for packed_job, job_row in job_table.get_many(view, map(keys.pack_id, sent)):
+        profile, payload = sent[job := int.from_bytes(packed_job)]
+        row = rows.JobRow.unpack(job_row)
         row.state, row.last_execution = rows.JOB_WAITING, 0
-        record = ListedJob(job, row, job_pb2.JOB_STATE_SCHEDULED, command_pb2.Profile.FromString(request.profile), None)
-        records[job] = _with_etag(view, record, job_row, request.job.payload)
+        record = ListedJob(job, row, job_pb2.JOB_STATE_SCHEDULED, profile, None)
+        records[job] = _with_etag(view, record, job_row, gaps, payload)
     return records
 
 
@@ -195,12 +204,16 @@ def derived_state(view: View, job_row: bytes, last_row: bytes | None = None) -> 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
+    return _decoded_profile(_serialized_profile(view, profile))
+
+
+def _serialized_profile(view: View, profile: bytes) -> bytes:
     # A profile never changes. The catalog clears this cache when it removes one.
-    cached: dict[bytes, command_pb2.Profile] = view.shared.setdefault(command_pb2.Profile, {})
+    cached: dict[bytes, bytes] = view.shared.setdefault(command_pb2.Profile, {})
     if (found := cached.get(profile)) is None:
         if len(cached) >= _CACHED_PROFILES:
             cached.clear()
-        found = cached[profile] = _decoded_profile(profile_rows.read(view, profile).serialized)
+        found = cached[profile] = profile_rows.read(view, profile).serialized
     return found
 
 
@@ -235,16 +248,16 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
 
 
 def listed_record(view: View, job: int, job_row: bytes) -> ListedJob:
-    return _with_etag(view, _record(ListedJob, view, job, job_row), job_row)
+    return _with_etag(view, _record(ListedJob, view, job, job_row), job_row, id_gaps.in_force(view))
 
 
-def _with_etag(view: View, record: _Listed, job_row: bytes, known_payload: bytes = b"") -> _Listed:
-    """Fills in the fields of ListedJob."""
+def _with_etag(view: View, record: _Listed, job_row: bytes, gaps: list[id_gaps.Gap], payload: bytes = b"") -> _Listed:
+    """Fills in the fields of ListedJob. It reads the payload unless the caller passes it."""
     if record.row.payload_bytes <= SMALL_PAYLOAD_MAX_BYTES:
-        hashed = record.small_payload = known_payload or _payload(view, record)
+        hashed = record.small_payload = payload or _payload(view, record)
     elif not (hashed := payloads.stored_digest(view, view.tables.payloads, keys.pack_id(record.id)) or b""):
         raise StoreCorrupt(f"the digest of job {record.id}'s payload is missing")
-    record.etag = etag_of(view, job_row, hashed, record.schedule.every_ms if record.schedule is not None else 0)
+    record.etag = etag_of(gaps, job_row, hashed, record.schedule.every_ms if record.schedule is not None else 0)
     return record
 
 
@@ -263,7 +276,8 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         if stored is None:
             raise StoreCorrupt(f"schedule {row.schedule} of job {job} is missing")
         schedule = _decoded_schedule(stored[rows.SCHEDULE.size :])
-    profile = get_profile(view, job_row[rows.JOB_PROFILE])
+    serialized_profile = _serialized_profile(view, job_row[rows.JOB_PROFILE])
+    profile = _decoded_profile(serialized_profile)
     paused_ms, note = _pause(view, job) if row.state in rows.PAUSED_STATES else (0, "")
     wait = _wait(view, job) if profile.dependency_rule else None
     workflow = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
@@ -275,7 +289,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         job,
         row,
         derived_state(view, job_row, last_row),
-        profile,
+        serialized_profile,
         schedule,
         paused_ms,
         note,

@@ -9,6 +9,7 @@ from hypothesis.stateful import invariant, precondition, rule
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
 from raftsched.store.jobs.etag import etag_of
+from raftsched.store.meta import id_gaps
 from tests.soak import examples
 from tests.unit.state.support.any_command import POLICIES, AnyCommand, as_profile
 from tests.unit.state.support.machines import MINUTE_MS, create_command
@@ -79,7 +80,7 @@ class AnyUpdate(AnyCommand):
         if row[rows.JOB_SCHEDULE] != _ONE_OFF:
             stored = schedules[row[rows.JOB_SCHEDULE]][rows.SCHEDULE.size :]
             every_ms = command_pb2.Schedule.FromString(stored).every_ms
-        return etag_of(self.node.machine.view(), row, payloads.get(key, b""), every_ms)
+        return etag_of(id_gaps.in_force(self.node.machine.view()), row, payloads.get(key, b""), every_ms)
 
 
 AnyUpdate.TestCase.settings = settings(max_examples=examples(4, soak=40), stateful_step_count=50, deadline=None)

@@ -6,6 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.jobs.etag import etag_of
+from raftsched.store.meta import id_gaps
 from tests.unit.state.support.machines import Node, create_command
 
 
@@ -18,7 +19,7 @@ def etag(node: Node, job: int) -> str:
         every_ms = command_pb2.Schedule.FromString(schedule).every_ms
     payload = stored["payloads"].get(keys.pack_id(job), b"")
     return etag_of(
-        node.machine.view(),
+        id_gaps.in_force(node.machine.view()),
         row,
         keys.digest_key((payload,)) if len(payload) > SMALL_PAYLOAD_MAX_BYTES else payload,
         every_ms,

@@ -10,6 +10,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.state.results import CancelNeedsWorker, JobChanged, Repeated
 from raftsched.store import rows
 from raftsched.store.jobs.etag import etag_of
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import calendar_pb2, limit_pb2
 from tests.unit.state.rules.requests.support import once
 from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, Node, replayed
@@ -109,7 +110,7 @@ def test_an_update_that_changes_nothing_is_recorded_too(node: Node) -> None:
 
 
 def etag(node: Node) -> str:
-    return etag_of(node.machine.view(), node.table("jobs")[0][1], b"", MINUTE_MS)
+    return etag_of(id_gaps.in_force(node.machine.view()), node.table("jobs")[0][1], b"", MINUTE_MS)
 
 
 def test_a_request_id_is_kept_as_long_as_idempotency_keys_on_every_replica(node: Node, tmp_path_factory: Any) -> None:
