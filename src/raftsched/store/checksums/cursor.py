@@ -33,12 +33,15 @@ class CheckedCursor:
     A move verifies only a row's first chunk, which covers its key and size. Other chunks are verified when read.
     """
 
-    __slots__ = ("_codec", "_cursor", "_large", "key")
+    __slots__ = ("_codec", "_cursor", "_large", "_value", "_verified", "key")
 
     def __init__(self, cursor: lmdb.Cursor[bytes], codec: RowCodec, has_large_values: bool) -> None:
         self._cursor, self._codec, self.key = cursor, codec, cursor.key
         # The same cursor, if the table has values that must not be read as a whole.
         self._large = LargeValueCursor(cursor) if has_large_values else None
+        # The stored row that a move has verified last, and its value. Callers usually read that row next.
+        self._verified: tuple[bytes, bytes] | None = None
+        self._value = b""
 
     def first(self) -> bool:
         return self._cursor.first() and self._verified_key() != b""
@@ -117,13 +120,14 @@ class CheckedCursor:
         if self._large is not None and self._large.size() > STORED_CHUNK_BYTES:
             self.part(0, 1)
             return self.key()
-        key, stored = self._cursor.item()
-        self._codec.decode(key, stored)
-        return key
+        if (row := self._cursor.item()) != self._verified:
+            self._value, self._verified = self._codec.decode(*row), row
+        return row[0]
 
     def value(self) -> bytes:
-        key, stored = (self._large or self._cursor).item()
-        return key and self._codec.decode(key, stored)
+        if (row := (self._large or self._cursor).item()) == self._verified:
+            return self._value
+        return row[0] and self._codec.decode(*row)
 
     def item(self) -> tuple[bytes, bytes]:
         return self.key(), self.value()
@@ -199,6 +203,5 @@ class CheckedCursor:
         if self._large is not None:
             read = (self.item if keys else self.value) if values else self._verified_key
             return (read() for _ in iterate(values=False))
-        decode = self._codec.decode
-        verified = ((key, decode(key, stored)) for key, stored in iterate())
+        verified = self._codec.decode_each(iterate())
         return verified if keys and values else map(_VALUE if values else _KEY, verified)

@@ -6,7 +6,7 @@ A value is cut into chunks, so that a part of it can be verified without reading
 and so is an empty value. A checksum is the XXH32 of the row's key and the chunk, which changes with any single bit.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from operator import add, eq, itemgetter
@@ -59,6 +59,10 @@ class RowCodec:
     def covers(self, key: bytes) -> bool:
         return key < self.end and key not in self.exempt
 
+    @property
+    def _covers_all(self) -> bool:
+        return self.end == ABOVE_ALL_KEYS and not self.exempt
+
     def encode(self, key: bytes, value: bytes) -> bytes:
         if key >= self.end or (self.exempt and key in self.exempt):
             return value
@@ -73,7 +77,7 @@ class RowCodec:
         stored: Iterable[bytes]
         if not self.end or not values:
             stored = values
-        elif self.end != ABOVE_ALL_KEYS or self.exempt or max(map(len, values)) > CHUNK_BYTES:
+        elif not self._covers_all or max(map(len, values)) > CHUNK_BYTES:
             stored = map(self.encode, keys, values)
         else:
             stored = map(add, values, map(xxh32_digest, map(add, keys, values)))
@@ -96,11 +100,18 @@ class RowCodec:
         return b"".join(chunks)
 
     def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes]) -> list[bytes]:
-        if self.end == ABOVE_ALL_KEYS and not self.exempt and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
+        if self._covers_all and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
             values = [*map(_CHUNK, stored)]
             if all(map(eq, stored, map(add, values, map(xxh32_digest, map(add, keys, values))))):
                 return values
         return [*map(self.decode, keys, stored)]
+
+    def decode_each(self, stored_rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        """Yields each row's key and value. It never reads ahead."""
+        covers_all = self._covers_all
+        for key, stored in stored_rows:
+            is_one_chunk = covers_all and (value := stored[_CHUNK_PART]) + xxh32_digest(key + value) == stored
+            yield key, value if is_one_chunk else self.decode(key, stored)
 
     def verify(self, stored_rows: Iterable[tuple[bytes, bytes]]) -> None:
         if self.end and (columns := [*zip(*stored_rows, strict=True)]):

@@ -117,12 +117,11 @@ def _chunks(reader: Reads, shard: int, start: bytes, until_ms: int) -> Iterator[
     first, end = keys.due_shard(shard) + start, keys.due_until(shard, until_ms)
     # Unless `start` is the lowest position, it may lie within the preceding chunk.
     has_row = (any(start) and seek_back(cursor, first)) or cursor.set_range(first)
-    for key, value in cursor.iternext() if has_row else ():
-        if key >= end:
-            return
-        chunk = ranges.chunk_of(key, value)
+    while has_row and (key := cursor.key()) < end:
+        chunk = ranges.chunk_of(key, cursor.value())
         if rest := chunk if key >= first else _cut_at(chunk, first):
             yield rest
+        has_row = cursor.next()
 
 
 def _from_key(chunk: bytes, key: bytes) -> bytes:

@@ -5,7 +5,6 @@ therefore the cluster's total.
 """
 
 import itertools
-from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter
@@ -146,7 +145,7 @@ def _finished(context: ApplyContext, outcome: str, runs: Iterable[tuple[Source, 
         # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half
         # the time since 1970 or more is therefore not recorded.
         if known_ms[0] < 0 or known_ms[-1] >= now_ms // 2:
-            known_ms[:] = known_ms[bisect_left(known_ms, 0) : bisect_left(known_ms, now_ms // 2)]
+            known_ms[:] = [one for one in known_ms if 0 <= one < now_ms // 2]
         if known_ms:
             metrics.durations.of(labels, now_ms).observe_sorted_ms(known_ms)
             by_queue[source.queue] += known_ms
