@@ -30,8 +30,8 @@ SLICE_BYTES = 32 << 20
 TOLERANCE = 0.02
 # The pauses after a slice that has removed something, after one that has only read, and between other measurements.
 LEAST_WAIT_S, SEARCH_WAIT_S, WAIT_S = 0.005, 0.02, 0.1
-# The pause between measurements while the state takes at most half of its budget, or has none.
-AMPLE_WAIT_S = 1.0
+# Below its budget, the state is measured again when it could have filled that at this rate, but at least this often.
+FASTEST_GROWTH_BYTES_PER_S, LONGEST_WAIT_S = 200 << 20, 2.0
 # The pause after a plan grows with the work of its survey, within these bounds. Fast growth cuts it short.
 PAUSE_PER_STRATUM_S, LEAST_PAUSE_S, MAX_PAUSE_S = 0.003, 1.0, 10.0
 # The budget counts as unmet once eviction has been behind for this long, without a plan that has helped.
@@ -88,8 +88,9 @@ class EvictionLoop:
                 self._advance(view, excess_bytes, now_s)
             elif self._survey or self._plan:
                 self._pause(now_s)
-            elif not 0 < self.status.budget_bytes < 2 * self._used_bytes:
-                self._not_before_s = now_s + AMPLE_WAIT_S
+            else:
+                filled_s = -excess_bytes / FASTEST_GROWTH_BYTES_PER_S if self.status.budget_bytes else math.inf
+                self._not_before_s = now_s + min(max(filled_s, WAIT_S), LONGEST_WAIT_S)
         return self._not_before_s - now_s if self._survey or self._plan else None
 
     def _measure(self, view: View, now_s: float) -> int:

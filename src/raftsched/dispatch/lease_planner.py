@@ -125,7 +125,7 @@ class LeasePlanner:
 
     @property
     def may_have_work(self) -> bool:
-        return bool(self._expected or self._awake_groups())
+        return bool(self._expected or self._resized or self._awake_groups())
 
     @property
     def is_full(self) -> bool:
@@ -279,6 +279,8 @@ class LeasePlanner:
         Such a job then starts after one log entry instead of two. If it is not created after all, the extra commands
         are harmless.
         """
+        if not any(group.available for groups in self._groups.values() for group in groups.values()):
+            return
         now_ms = self._clock.wall_ms()
         due = [
             one

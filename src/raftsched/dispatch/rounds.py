@@ -37,7 +37,7 @@ LONGEST_WAIT_S = 0.25
 TIMEOUT_S = 4.0
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
-# A pause ends this long after its round began. A chain of jobs leases one at a time, and so never meets one.
+# The length of a pause. A chain of jobs leases one at a time, and so never meets one.
 PAUSE_S, _PAUSES_FROM_LEASED = 0.05, 2
 # The operations that can sit out a pause.
 _PATIENT = frozenset(("started", "ack", "renew"))
@@ -151,10 +151,14 @@ class Rounds:
 
     def entry_applied(self) -> float | None:
         """Like `poll`, but leaves a round that is due to the next poll, so that it has the calls in the inbox."""
-        now_s = self._clock.monotonic()
-        if self._in_flight or self._waiting_since_s < math.inf or self.planner.may_have_work:
-            return self._pause_end_s - now_s if self._is_pausing(now_s) else 0.0
-        return self.poll()
+        now_s = self._polled_s = self._clock.monotonic()
+        if self._in_flight or self._unplanned or self._waiting_since_s < math.inf or self.planner.may_have_work:
+            return self._wait_for_work(self._pause_end_s, now_s) if self._is_pausing(now_s) else 0.0
+        return self._wait_for_work(self._due_s, now_s)
+
+    def _wait_for_work(self, until_s: float, now_s: float) -> float | None:
+        self.wakes_for_work, self.wakes_for_heartbeats = True, not self._waiting
+        return None if until_s == math.inf else max(0.0, until_s - now_s)
 
     def poll(self) -> float | None:
         """Proposes the creates, and a round if one is due.
@@ -171,17 +175,14 @@ class Rounds:
             return wait_s
         if self._is_pausing(now_s):
             self._propose_creates(are_planned=False)
-            self.wakes_for_work = True
-            return self._pause_end_s - now_s
+            return self._wait_for_work(self._pause_end_s, now_s)
         is_leasing = any(one.has_leases for one in self._in_flight)
         leases = [] if is_leasing else self._plan(now_s)
         if leases or self._due_s <= now_s:
             self._begin(leases, now_s, plans_creates=not is_leasing)
             return LONGEST_WAIT_S if self._in_flight else 0.0
         self._propose_creates(are_planned=not is_leasing)
-        self.wakes_for_work, self.wakes_for_heartbeats = True, not self._waiting
-        due_s = self._due_s if is_leasing else min(self._due_s, self.planner.due_s)
-        return None if due_s == math.inf else max(0.0, due_s - now_s)
+        return self._wait_for_work(self._due_s if is_leasing else min(self._due_s, self.planner.due_s), now_s)
 
     def _is_pausing(self, now_s: float) -> bool:
         if now_s >= self._pause_end_s or self._creates.follow_reports or not _PATIENT.issuperset(self._waiting):
@@ -264,7 +265,7 @@ class Rounds:
         now_s, pacing, planner = self._clock.monotonic(), self.pacing, self.planner
         pacing.leases.note(planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
         if own.has_leases and planner.granted >= _PAUSES_FROM_LEASED and not self._has_ready():
-            self._pause_end_s = own.began_s + PAUSE_S
+            self._pause_end_s = now_s + PAUSE_S
         if own.is_measured:
             # Messages also wait for the event loop, once in each direction.
             ended_s = now_s + 2 * pacing.loop_lag_s

@@ -33,7 +33,7 @@ class Repeated:
     """The request id was used by an earlier copy of this request, so nothing changed; see request_ids.py."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class JobsCreated:
     """The jobs' ids, in request order. `existed` is true if an earlier copy of the request created the jobs."""
 
@@ -211,7 +211,7 @@ class Upstream:
     error_class: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Leased:
     """The result of Lease: a lease block of executions under one fencing token, as parallel sequences.
 

@@ -57,7 +57,7 @@ def as_keys(ids: Ints) -> list[bytes]:
     return found
 
 
-def largest(values: Ints) -> int:
+def largest(values: NDArray[np.integer[Any]]) -> int:
     """Like `values.max()`, at a third of its fixed cost."""
     return values.item(values.argmax())
 

@@ -389,8 +389,8 @@ class Store:
         # The keys that the write transaction has put or deleted. Open scans rely on it, so a running node writes only
         # through `Writer` or `put`. It is kept even without a scan, since one may begin amid the transaction.
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
-        # The results of `Writer.has_rows`, by table and prefix. They are valid for tables that are not in `written`.
-        self.known_prefixes: defaultdict[Table, dict[bytes, bool]] = defaultdict(dict)
+        # The results of `Writer.has_rows`, by table and prefix, each with the number of `written` keys that it covers.
+        self.known_prefixes: defaultdict[Table, dict[bytes, tuple[bool, int]]] = defaultdict(dict)
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()

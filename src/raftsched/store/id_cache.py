@@ -40,7 +40,7 @@ class IdCache:
         The record of an id that was not cached has arbitrary content.
         """
         slots = ids & (self.size - 1)
-        return self._records.take(slots).view(self._dtype), self._ids[slots] == ids
+        return np.frombuffer(self._records.take(slots), self._dtype), self._ids[slots] == ids
 
     def has(self, ids: Ints) -> Mask:
         found: Mask = self._ids[ids & (self.size - 1)] == ids
@@ -51,14 +51,14 @@ class IdCache:
         return cast("bytes", self._records.item(slot)) if self._ids.item(slot) == number else None
 
     def put(self, ids: Ints, records: Records) -> None:
-        """Stores the records of distinct ids."""
-        slots, opaque = ids & (self.size - 1), records.view(self._opaque)
+        """Stores the records of distinct ids. They must be contiguous in memory."""
+        slots, opaque = ids & (self.size - 1), np.frombuffer(records, self._opaque)
         self._ids[slots] = ids
         # If two of the ids share a slot, NumPy does not promise which of them was stored. So the slots are read back,
         # and only the records of the stored ids are written.
         if False in (is_stored := self._ids[slots] == ids).tobytes():
             slots, opaque = slots[is_stored], opaque[is_stored]
-        self._records.put(slots, opaque)
+        self._records[slots] = opaque
 
     def forget(self, ids: Ints) -> None:
         slots = ids & (self.size - 1)

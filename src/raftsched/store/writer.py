@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
 _FEWEST_CURSOR_MOVES = 4
+# `has_rows` compares this many written keys with its prefix in the time of one search.
+_MOST_RECHECKED = 32
 
 
 class Hash(Protocol):
@@ -156,11 +158,15 @@ class Writer:
 
     def has_rows(self, table: lmdb._Database, prefix: bytes = b"") -> bool:
         """Whether any key has this prefix. The result is cached, so the prefix must be a constant."""
-        known = self._known_prefixes[table]
-        if table in self._written or prefix not in known:
+        known, written = self._known_prefixes[table], self._written.get(table, ())
+        found, checked = known.get(prefix) or (False, -_MOST_RECHECKED - 1)
+        if checked == len(written):
+            return found
+        if len(written) - checked > _MOST_RECHECKED or any(map(bytes.startswith, written[checked:], repeat(prefix))):
             cursor = self.cursor(table) if prefix else self._store.write.cursor(table)
-            known[prefix] = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
-        return known[prefix]
+            found = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
+        known[prefix] = found, len(written)
+        return found
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""

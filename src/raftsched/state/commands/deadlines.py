@@ -69,7 +69,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferre
         or (not deferred.checksums and set_level.lacks_checksums(context))
         or restamp.is_in_progress(context)
         or not context.graph.is_empty
-        or families.has_work(context.writer)
+        or (context.writer.has_rows(context.tables.families) and families.has_work(context.writer))
     ):
         times.append(context.now_ms)
     return min(times, default=None)

@@ -83,7 +83,7 @@ def begin_level(context: ApplyContext) -> None:
 
 def is_in_progress(context: ApplyContext) -> bool:
     """Whether the scan of jobs is unfinished."""
-    return context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is not None
+    return context.writer.has_rows(context.tables.meta, meta_keys.META_RESTAMPING)
 
 
 def restamp_some(context: ApplyContext, limit: int) -> None:

@@ -72,8 +72,7 @@ def request_stamping(context: ApplyContext, schedule: Schedule) -> None:
 
 def has_stampable(context: ApplyContext) -> bool:
     """Whether `stamp_some` has schedules to visit."""
-    cursor = context.writer.cursor(context.tables.meta)
-    return cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING)
+    return context.writer.has_rows(context.tables.meta, meta_keys.META_STAMPING)
 
 
 def stamp_some(context: ApplyContext, limit: int) -> None:

@@ -84,7 +84,7 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def is_migrating(context: ApplyContext) -> bool:
-    return context.writer.get(context.tables.meta, META_HIDING_IN_AUDIT) is not None
+    return context.writer.has_rows(context.tables.meta, META_HIDING_IN_AUDIT)
 
 
 def migrate_some(context: ApplyContext, limit: int) -> None:

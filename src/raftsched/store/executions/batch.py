@@ -69,7 +69,7 @@ class ExecutionBatch:
         cause: int = 0,
     ) -> "ExecutionBatch":
         """Returns PENDING executions with consecutive ids, from `first` on."""
-        records = np.zeros(job.size, OPAQUE_RECORD).view(RECORD)
+        records = np.frombuffer(bytearray(job.size * RECORD.itemsize), RECORD)
         records["job"], records["previous"], records["scheduled_for_ms"] = job, previous, scheduled_for_ms
         records["cause_and_payload"], records["profile"] = payload_bytes | (cause << _PAYLOAD_BITS), profile
         records["fired_ms"], records["status"] = fired_ms, int(ExecutionState.PENDING)
@@ -147,7 +147,7 @@ class ExecutionBatch:
 
     def changed(self, *, tails: Mapping[int, bytes] | None = None, **fields: Ints | int) -> "ExecutionBatch":
         """Returns the executions with these fields replaced, each by an array or by one value for all."""
-        records = self.records.view(OPAQUE_RECORD).copy().view(RECORD)
+        records = np.frombuffer(np.frombuffer(self.records, OPAQUE_RECORD).copy(), RECORD)
         for field, values in fields.items():
             records[field] = values
         return ExecutionBatch(self.ids, records, self.tails if tails is None else tails)

@@ -37,6 +37,7 @@ _MIXED = 255
 _MIXED_SECTION = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
 # Splits a column into the first byte of every number, the second byte of every number, and so on.
+_UNSIGNED = np.dtype(">u8")
 _PLANES = [slice(at, None, keys.ID_BYTES) for at in range(keys.ID_BYTES)]
 # An empty column, as `_narrowed` stores it.
 _NO_NUMBERS = b"\0"
@@ -178,7 +179,7 @@ def _narrowed(column: bytes) -> bytes:
     if len(column) <= keys.ID_BYTES:
         digits = column.lstrip(b"\0")
         return bytes((len(digits),)) + digits
-    width = -(-int(np.frombuffer(column, ">u8").max()).bit_length() // 8)
+    width = -(-arrays.largest(np.frombuffer(column, _UNSIGNED)).bit_length() // 8)
     return b"".join([bytes((width,)), *map(column.__getitem__, _PLANES[keys.ID_BYTES - width :])])
 
 

@@ -18,7 +18,7 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def is_in_progress(context: ApplyContext) -> bool:
-    return context.writer.get(context.tables.meta, META_UNINDEXED) is not None
+    return context.writer.has_rows(context.tables.meta, META_UNINDEXED)
 
 
 def index_some(context: ApplyContext, limit: int) -> None:

@@ -61,7 +61,7 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def is_migrating(context: ApplyContext) -> bool:
-    return context.writer.get(context.tables.meta, META_OUTDATING) is not None
+    return context.writer.has_rows(context.tables.meta, META_OUTDATING)
 
 
 def migrate_some(context: ApplyContext, limit: int) -> None:
