@@ -27,8 +27,9 @@ def test_a_calendar_is_put_shown_listed_and_deleted(cli: CommandLine, tmp_path: 
         "calendar", "put", "another", "-", "--where", "2=x", given=b"2040-01-01,x\n2040-01-02,\n2040-01-05,x"
     )
     assert said.endswith("it closes 2 of the 5 days from 2040-01-01 to 2040-01-05\n")
-    listed = cli.document("calendar", "list")
-    assert [one["name"] for one in listed["calendars"]] == ["another", "holidays"]
+    listed = [one["name"] for one in cli.document("calendar", "list")["calendars"]]
+    # The other tests share the node, and may have run first.
+    assert [name for name in listed if name in ("holidays", "another")] == ["another", "holidays"]
     assert "another" in cli.text("calendar", "list")
     job = cli.document("job", "create", "x", "--cron", "0 9 * * *", "--calendar", "holidays:next-open-day")
     code, error = cli.failure("calendar", "delete", "holidays")
