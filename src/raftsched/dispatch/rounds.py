@@ -5,9 +5,9 @@ arrived since the last round as one command for each operation (merging.py), fol
 credit (lease_planner.py). These commands share a log entry, unless they exceed its size.
 
 The next round begins when this one has been applied. As in a group commit, an idle node therefore starts a round at
-once, and rounds grow with the load. A light load would keep it just as busy, with rounds of one job. So a round that
-has leased several executions, and has left none waiting, is followed by a *pause*. Anything that somebody waits for
-ends the pause; only new jobs, successes and heartbeats sit it out.
+once, and rounds grow with the load. A light load would keep it just as busy, with rounds of one job. So the node
+*lingers* after a round that has leased several executions and has left none waiting: new jobs, successes and heartbeats
+gather for the next round. Anything else ends that at once, and so does a success that something may be waiting for.
 
 Every round takes all reports and heartbeats, but a bounded number of leases, so a node that is behind hands out less
 work, and stays in touch with its workers.
@@ -37,9 +37,9 @@ LONGEST_WAIT_S = 0.25
 TIMEOUT_S = 4.0
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
-# The length of a pause. A chain of jobs leases one at a time, and so never meets one.
-PAUSE_S, _PAUSES_FROM_LEASED = 0.05, 2
-# The operations that can sit out a pause.
+# A chain of jobs leases one at a time, and so never makes a node linger.
+LINGER_S, _LINGERS_FROM_LEASED = 0.05, 2
+# The operations that can wait while the node lingers.
 _PATIENT = frozenset(("started", "ack", "renew"))
 # The operations that may have a large payload or result.
 _MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children", "write_keys")
@@ -106,8 +106,8 @@ class Rounds:
         # The creates in flight whose jobs no plan has expected, by the identity of their command.
         self._unplanned: dict[int, Proposal] = {}
         self._in_flight: list[_Round] = []
-        # When `poll` last ran, and when the pause ends.
-        self._polled_s = self._pause_end_s = -math.inf
+        # When `poll` last ran, and until when the node lingers.
+        self._polled_s = self._linger_end_s = -math.inf
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `poll` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
@@ -153,7 +153,7 @@ class Rounds:
         """Like `poll`, but leaves a round that is due to the next poll, so that it has the calls in the inbox."""
         now_s = self._polled_s = self._clock.monotonic()
         if self._in_flight or self._unplanned or self._waiting_since_s < math.inf or self.planner.may_have_work:
-            return self._wait_for_work(self._pause_end_s, now_s) if self._is_pausing(now_s) else 0.0
+            return self._wait_for_work(self._linger_end_s, now_s) if self._is_lingering(now_s) else 0.0
         return self._wait_for_work(self._due_s, now_s)
 
     def _wait_for_work(self, until_s: float, now_s: float) -> float | None:
@@ -173,9 +173,9 @@ class Rounds:
                 self.flush()
             self._propose_creates(are_planned=False)
             return wait_s
-        if self._is_pausing(now_s):
+        if self._is_lingering(now_s):
             self._propose_creates(are_planned=False)
-            return self._wait_for_work(self._pause_end_s, now_s)
+            return self._wait_for_work(self._linger_end_s, now_s)
         is_leasing = any(one.has_leases for one in self._in_flight)
         leases = [] if is_leasing else self._plan(now_s)
         if leases or self._due_s <= now_s:
@@ -184,8 +184,8 @@ class Rounds:
         self._propose_creates(are_planned=not is_leasing)
         return self._wait_for_work(self._due_s if is_leasing else min(self._due_s, self.planner.due_s), now_s)
 
-    def _is_pausing(self, now_s: float) -> bool:
-        if now_s >= self._pause_end_s or self._creates.follow_reports or not _PATIENT.issuperset(self._waiting):
+    def _is_lingering(self, now_s: float) -> bool:
+        if now_s >= self._linger_end_s or self._creates.follow_reports or not _PATIENT.issuperset(self._waiting):
             return False
         return "ack" not in self._waiting or not self._are_outcomes_awaited()
 
@@ -216,7 +216,7 @@ class Rounds:
         return planner.plan_slots() + planner.plan(pacing.lease_limit(now_s), pacing.unpaced_limit, pacing.slowdown)
 
     def _begin(self, leases: list[Proposal], now_s: float, *, plans_creates: bool) -> _Round:
-        waiting, self._waiting, self._pause_end_s = self._waiting, {}, -math.inf
+        waiting, self._waiting, self._linger_end_s = self._waiting, {}, -math.inf
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
             for one in waiting["renew"]:
@@ -264,8 +264,8 @@ class Rounds:
             finish()
         now_s, pacing, planner = self._clock.monotonic(), self.pacing, self.planner
         pacing.leases.note(planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
-        if own.has_leases and planner.granted >= _PAUSES_FROM_LEASED and not self._has_ready():
-            self._pause_end_s = now_s + PAUSE_S
+        if own.has_leases and planner.granted >= _LINGERS_FROM_LEASED and not self._has_ready():
+            self._linger_end_s = now_s + LINGER_S
         if own.is_measured:
             # Messages also wait for the event loop, once in each direction.
             ended_s = now_s + 2 * pacing.loop_lag_s

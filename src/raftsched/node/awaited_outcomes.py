@@ -1,6 +1,6 @@
 """Knows whether anybody in the cluster may be waiting for the success of an execution.
 
-If nobody is, successes can sit out the pause between two rounds (dispatch/rounds.py). The judgement is for the whole
+If nobody is, successes can wait while the node lingers (dispatch/rounds.py). The judgement is for the whole
 cluster, because a call may wait at one node for a result that a worker reports to another.
 """
 

@@ -3,9 +3,12 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NameTaken
+from raftsched.raft import state_commits
 from raftsched.state.queries.backfills import get_backfill
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged, JobsCreated, Rejected, Result
@@ -88,5 +91,24 @@ async def test_a_reader_of_a_future_index_waits_only_until_that_entry_is_applied
         await asyncio.wait_for(read, DEADLINE_S)
         with core.store.read() as view:
             assert view.state().applied_index >= index
+    finally:
+        await core.stop()
+
+
+@pytest.mark.parametrize("reader", ["fresh", "status", "vitals"])
+async def test_a_reader_gets_the_commit_that_an_unread_state_puts_off(
+    tmp_path: Path, reader: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(state_commits, "MOST_INTERVALS", 10_000)
+    core, _ = await started(tmp_path)
+    try:
+        await core.submit(creation("a", 1))
+        await core.committed(core.machine.applied_index)
+        await core.submit(creation("b", 2))
+        index = core.machine.applied_index
+        async with asyncio.timeout(DEADLINE_S):
+            while core.machine.committed_index < index:
+                await getattr(core, reader)()
+                await asyncio.sleep(0.01)
     finally:
         await core.stop()

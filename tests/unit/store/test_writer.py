@@ -1,3 +1,4 @@
+import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -149,3 +150,23 @@ def test_consecutive_keys_are_read_in_runs_and_must_all_exist(writer: Writer, co
     writer.delete(jobs, KEYS[missing])
     with pytest.raises(ImpossibleState):
         writer.get_consecutive(jobs, wanted, counts)
+
+
+def test_has_rows_follows_every_write_commit_and_abort(store: Store, writer: Writer) -> None:
+    rng, table, committed, present = random.Random(1), writer.tables.extras, set[bytes](), set[bytes]()
+    for _ in range(1_000):
+        keys = [rng.choice([b"a", b"b", b"c"]) + bytes((rng.randrange(2),)) for _ in range(rng.choice([1, 1, 40]))]
+        if (step := rng.random()) < 0.3:
+            writer.put_same(table, keys, b"")
+            present |= {*keys}
+        elif step < 0.8:
+            writer.delete_each(table, keys)
+            present -= {*keys}
+        elif step < 0.9:
+            store.commit()
+            committed = {*present}
+        else:
+            store.abort()
+            present = {*committed}
+        prefix = rng.choice([b"", b"a", b"b"])
+        assert writer.has_rows(table, prefix) == any(key.startswith(prefix) for key in present)

@@ -94,8 +94,9 @@ def record_failed(
             shared_attempts.add(context.writer, commons[sessions[start]], run)
         else:
             singles.setdefault(sessions[start], []).extend(range(start, stop))
+    items = failed.items() if singles else []
     for session, positions in singles.items():
-        record_each(context, failed.take(arrays.ints(positions)).items(), commons[session], first_tries)
+        record_each(context, [items[at] for at in positions], commons[session], first_tries)
 
 
 def record_each(
