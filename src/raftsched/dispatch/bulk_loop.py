@@ -81,8 +81,6 @@ class BulkLoop:
         self._in_flight = False
         # The monotonic time at which the pause after the last BulkSlice ends.
         self._not_before_s = 0.0
-        # The applied index at which no action was running. Nothing is read again until another entry is applied.
-        self._idle_at_index = -1
         # The round-robin cursor: the id of the action that had the last slice.
         self._last_action = 0
         # The running replays that have had a slice, by action id.
@@ -94,14 +92,12 @@ class BulkLoop:
         Returns the seconds that are left of the pause after the last BulkSlice, or None outside that pause.
         """
         self._background.poll()
-        if self._in_flight or self._idle_at_index == self._machine.applied_index:
+        if self._in_flight:
             return None
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
-        running = bulk_actions.running(self._machine.view())
+        running = bulk_actions.running(self._machine.view()) if self._machine.has_bulk_actions() else []
         self._replays = {number: replay for number, replay in self._replays.items() if number in running}
-        if not running:
-            self._idle_at_index = self._machine.applied_index
         for number in sorted(running, key=lambda number: number <= self._last_action):
             if not self._waits_for_backlog(number, now_s) and self._search(number, now_s):
                 break

@@ -70,7 +70,7 @@ from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
 from raftsched.store.executions import families
 from raftsched.store.executions.dedup_rows import Named
 from raftsched.store.image import Image, open_image
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import bulk_rows, job_table
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -501,6 +501,10 @@ class Machine:
             return True
         is_listed = any(map(context.writer.has_rows, (tables.families, tables.unfinished, tables.job_keys)))
         return is_listed or context.graph.has_edges or bool(context.deferring)
+
+    def has_bulk_actions(self) -> bool:
+        """Whether any bulk action is running."""
+        return self._context.writer.has_rows(self._context.tables.bulk_actions, bulk_rows.RUNNING)
 
     def has_limits(self) -> bool:
         """Whether any queue, tenant or handler has a limit."""

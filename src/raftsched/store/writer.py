@@ -6,7 +6,7 @@ Two stores that received the same calls in the same order have the same digest, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property, partial
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Protocol, Self, cast
@@ -150,6 +150,8 @@ class Writer:
 
     def prefetching(self, name: str, ids: Ints) -> AbstractContextManager[None]:
         """Wraps the reads or deletes of these ids in the named table, which may have large values; see prefetch.py."""
+        if ids.size == 1:
+            return nullcontext()
         return self.prefetcher.batch(name, ids, large_values=self._has_large_values(getattr(self.tables, name)))
 
     def entries(self, table: lmdb._Database) -> int:

@@ -79,7 +79,8 @@ def _has_rows(context: ApplyContext, prefix: bytes) -> bool:
 
 
 def default_max_executions(context: ApplyContext) -> int:
-    return int.from_bytes(context.writer.get(context.tables.meta, meta_keys.META_MAX_EXECUTIONS) or b"")
+    writer, meta, key = context.writer, context.tables.meta, meta_keys.META_MAX_EXECUTIONS
+    return int.from_bytes(writer.get(meta, key) or b"") if writer.has_rows(meta, key) else 0
 
 
 # --- events ---

@@ -50,10 +50,13 @@ class _Log:
     """A copy of the table `pointer_log`, as two parallel columns. It is kept in `Reads.shared`."""
 
     def __init__(self, reads: Reads) -> None:
-        entries = np.frombuffer(b"".join(reads.cursor(reads.tables.pointer_log).iternext(keys=False)), _PAIR)
+        stored = [*reads.cursor(reads.tables.pointer_log).iternext()]
+        entries = np.frombuffer(b"".join([value for _, value in stored]), _PAIR)
         self.ids, self.pointers = arrays.Growing(entries["key"]), arrays.Growing(entries["pointer"])
         # The numbers of the pages for which the log has an entry.
         self.pages = set(arrays.distinct(self.ids.values // PAGE_IDS).tolist())
+        # The key and value of the row that the next entries may join.
+        self.last_row: tuple[bytes, bytes] = stored[-1] if stored else (keys.pack_id(0), b"")
 
 
 class PointerReader:
@@ -161,11 +164,11 @@ class Pointers(PointerReader):
         log.ids.extend(ids)
         log.pointers.extend(pointers)
         log.pages.update(_pages_of(ids))
-        cursor = self._writer.cursor(table)
-        key, value = cursor.item() if cursor.last() else (keys.pack_id(0), b"")
+        key, value = log.last_row
         if len(value) >= _LOG_ROW_BYTES:
             key, value = keys.pack_id(keys.unpack_id(key) + 1), b""
-        self._writer.put(table, key, value + _pack_pairs(ids, pointers))
+        log.last_row = key, value + _pack_pairs(ids, pointers)
+        self._writer.put(table, *log.last_row)
 
     def delete(self, ids: Ints) -> Ints:
         dropped = [] if self._log.pages.isdisjoint(_pages_of(ids)) else [self.checkpoint()]

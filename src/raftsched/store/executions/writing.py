@@ -222,7 +222,8 @@ class Executions(ExecutionReader):
 
     @property
     def blocks_with_garbage(self) -> int:
-        return self._writer.entries(self._writer.tables.block_references)
+        table = self._writer.tables.block_references
+        return self._writer.entries(table) if self._writer.has_rows(table) else 0
 
     @property
     def newest_block(self) -> int:

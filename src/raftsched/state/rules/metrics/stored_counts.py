@@ -116,12 +116,9 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def is_migrating(context: ApplyContext) -> bool:
-    """Whether jobs or dead letters from level 1 remain to be counted.
-
-    The migration stores its two positions under the table's highest keys, so any row from the first of them on means
-    that it is unfinished.
-    """
-    return context.writer.cursor(context.tables.stored_counts).set_range(JOBS_LEFT)
+    """Whether jobs or dead letters from level 1 remain to be counted."""
+    writer, table = context.writer, context.tables.stored_counts
+    return writer.has_rows(table, JOBS_LEFT) or writer.has_rows(table, DEAD_LETTERS_LEFT)
 
 
 def count_some(context: ApplyContext, limit: int) -> None:

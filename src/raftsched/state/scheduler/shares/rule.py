@@ -112,7 +112,7 @@ def _is_among_lowest(keys: Ints, parent: Ints, wanted: Ints) -> Mask:
 
 def ordered(major: Ints, minor: Ints) -> Ints:
     """Returns the stable order by two non-negative keys."""
-    return arrays.stable_order(_combined(major, minor))
+    return arrays.stable_order(_combined(major, minor) if major.size > 1 else major)
 
 
 def _combined(major: Ints, minor: Ints) -> Ints:
