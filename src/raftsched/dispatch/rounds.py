@@ -7,7 +7,7 @@ credit (lease_planner.py). These commands share a log entry, unless they exceed 
 The next round begins when this one has been applied. As in a group commit, an idle node therefore starts a round at
 once, and rounds grow with the load. A light load would keep it just as busy, with rounds of one job. So the node
 *lingers* after a round that has leased several executions and has left none waiting: new jobs, successes and heartbeats
-gather for the next round. Anything else ends that at once, and so does a success that something may be waiting for.
+gather for the next round. Anything else ends that at once. No node lingers while something may wait for a success.
 
 Every round takes all reports and heartbeats, but a bounded number of leases, so a node that is behind hands out less
 work, and stays in touch with its workers.
@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.lingering import Lingering
 from raftsched.dispatch.load import Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.pacing import Pacing
@@ -37,8 +38,6 @@ LONGEST_WAIT_S = 0.25
 TIMEOUT_S = 4.0
 # Heartbeats alone are in no hurry. They wait for a round for up to this part of the session's TTL.
 HEARTBEAT_WAIT_FRACTION = 0.02
-# A chain of jobs leases one at a time, and so never makes a node linger.
-LINGER_S, _LINGERS_FROM_LEASED = 0.05, 2
 # The operations that can wait while the node lingers.
 _PATIENT = frozenset(("started", "ack", "renew"))
 # The operations that may have a large payload or result.
@@ -106,8 +105,9 @@ class Rounds:
         # The creates in flight whose jobs no plan has expected, by the identity of their command.
         self._unplanned: dict[int, Proposal] = {}
         self._in_flight: list[_Round] = []
-        # When `poll` last ran, and until when the node lingers.
-        self._polled_s = self._linger_end_s = -math.inf
+        self._lingering = Lingering()
+        # When `poll` last ran.
+        self._polled_s = -math.inf
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `poll` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
@@ -132,7 +132,8 @@ class Rounds:
         if operation == "create_many":
             self._creates.proposals.append(proposal)
             self._creates.follow_reports |= depends_on_reports(command)
-            self._creates.timeout_s, self.pacing.sent_s = max(self._creates.timeout_s, timeout_s), now_s
+            self._creates.timeout_s = max(self._creates.timeout_s, timeout_s)
+            self.pacing.sent_s = self._lingering.arrived_s = now_s
             return True
         if command.session and self._machine.has_leases_of(command):
             # The restriction to one session would change nothing, and would keep the command from being merged.
@@ -140,6 +141,7 @@ class Rounds:
         deferral_s = self._heartbeat_wait_s() if operation == "renew" else 0.0
         self._due_s = min(self._due_s, now_s + deferral_s)
         if not deferral_s:
+            self._lingering.arrived_s = now_s
             # Unless it has woken the core thread, the command may have been in its inbox since the last poll.
             self._waiting_since_s = min(self._waiting_since_s, now_s if self.wakes_for_work else self._polled_s)
         self._waiting.setdefault(operation, []).append(proposal)
@@ -153,7 +155,7 @@ class Rounds:
         """Like `poll`, but leaves a round that is due to the next poll, so that it has the calls in the inbox."""
         now_s = self._polled_s = self._clock.monotonic()
         if self._in_flight or self._unplanned or self._waiting_since_s < math.inf or self.planner.may_have_work:
-            return self._wait_for_work(self._linger_end_s, now_s) if self._is_lingering(now_s) else 0.0
+            return self._wait_for_work(self._lingering.end_s, now_s) if self._is_lingering(now_s) else 0.0
         return self._wait_for_work(self._due_s, now_s)
 
     def _wait_for_work(self, until_s: float, now_s: float) -> float | None:
@@ -175,7 +177,7 @@ class Rounds:
             return wait_s
         if self._is_lingering(now_s):
             self._propose_creates(are_planned=False)
-            return self._wait_for_work(self._linger_end_s, now_s)
+            return self._wait_for_work(self._lingering.end_s, now_s)
         is_leasing = any(one.has_leases for one in self._in_flight)
         leases = [] if is_leasing else self._plan(now_s)
         if leases or self._due_s <= now_s:
@@ -185,9 +187,9 @@ class Rounds:
         return self._wait_for_work(self._due_s if is_leasing else min(self._due_s, self.planner.due_s), now_s)
 
     def _is_lingering(self, now_s: float) -> bool:
-        if now_s >= self._linger_end_s or self._creates.follow_reports or not _PATIENT.issuperset(self._waiting):
+        if now_s >= self._lingering.end_s or self._creates.follow_reports:
             return False
-        return "ack" not in self._waiting or not self._are_outcomes_awaited()
+        return _PATIENT.issuperset(self._waiting) and not self._are_outcomes_awaited()
 
     def flush(self) -> None:
         """Proposes the waiting commands at once. Call it before the node stops, so that each gets a result."""
@@ -216,7 +218,8 @@ class Rounds:
         return planner.plan_slots() + planner.plan(pacing.lease_limit(now_s), pacing.unpaced_limit, pacing.slowdown)
 
     def _begin(self, leases: list[Proposal], now_s: float, *, plans_creates: bool) -> _Round:
-        waiting, self._waiting, self._linger_end_s = self._waiting, {}, -math.inf
+        waiting, self._waiting = self._waiting, {}
+        self._lingering.end(now_s)
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
             for one in waiting["renew"]:
@@ -264,8 +267,8 @@ class Rounds:
             finish()
         now_s, pacing, planner = self._clock.monotonic(), self.pacing, self.planner
         pacing.leases.note(planner.granted if own.has_leases else 0, sum(own.leasing_s.values()))
-        if own.has_leases and planner.granted >= _LINGERS_FROM_LEASED and not self._has_ready():
-            self._linger_end_s = now_s + LINGER_S
+        if own.has_leases and self._lingering.may_follow(planner.granted, now_s) and not self._has_ready():
+            self._lingering.begin(now_s)
         if own.is_measured:
             # Messages also wait for the event loop, once in each direction.
             ended_s = now_s + 2 * pacing.loop_lag_s

@@ -1,6 +1,6 @@
 """Knows whether anybody in the cluster may be waiting for the success of an execution.
 
-If nobody is, successes can wait while the node lingers (dispatch/rounds.py). The judgement is for the whole
+Only if nobody is may a node linger between its rounds (dispatch/rounds.py). The judgement is for the whole
 cluster, because a call may wait at one node for a result that a worker reports to another.
 """
 

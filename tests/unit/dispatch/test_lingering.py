@@ -2,12 +2,14 @@
 
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftsched.dispatch.rounds import LINGER_S, Rounds
+from raftsched.dispatch.lingering import LINGER_S, REST_S
+from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1.command_pb2 import Command, PutLimit
 from raftsched.model import levels
 from raftsched.node.awaited_outcomes import EXPECTED_FOR_S, AwaitedOutcomes
@@ -24,6 +26,7 @@ class LightLoad(Setup):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
+        self._sends = count()
         self.awaited = AwaitedOutcomes(node.machine)
         self.rounds = Rounds(
             machine=node.machine,
@@ -34,10 +37,13 @@ class LightLoad(Setup):
         )
         self.connect(1, 4)
 
-    def lease(self, count: int, **settings: Any) -> None:
-        self.node.create(count, **settings)
+    def lease(self, jobs: int, **settings: Any) -> None:
+        self.node.create(jobs, **settings)
         self.node.fire()
         assert self.run() == ["lease_many"]
+
+    def send(self) -> None:
+        self.add(Command(create_jobs=create_command(due_ms=self.node.now_ms, key=f"request {next(self._sends)}")))
 
     def succeed(self) -> None:
         self.add(Command(ack=ack_command(self.granted[0].token, self.granted[0].executions[:1])))
@@ -60,10 +66,38 @@ def load(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[LightLoad]:
 def test_a_send_is_accepted_at_once_and_its_lease_shares_the_round_of_the_successes(load: LightLoad) -> None:
     load.lease(2)
     load.succeed()
-    load.add(Command(create_jobs=create_command(due_ms=load.node.now_ms, key="k")))
+    load.send()
     assert load.after(LINGER_S / 2) == ["create_many"]
     assert load.rounds.entry_applied() == pytest.approx(LINGER_S / 2)
     assert load.after(LINGER_S / 2 + 0.001) == ["ack", "lease_many"]
+
+
+def test_a_job_whose_result_may_be_awaited_starts_at_once(load: LightLoad) -> None:
+    load.lease(2)
+    load.node.machine.change_watcher = lambda _index, _changes: None
+    load.send()
+    assert load.after(0) == ["create_many", "lease_many"]
+
+
+@pytest.mark.parametrize(
+    ("sent_after_s", "later_s", "lingers"),
+    [(0.0, 0.0, False), (0.0, REST_S, True), (LINGER_S * 0.6, 0.0, True)],
+    ids=["chains", "after the rest", "a steady load"],
+)
+def test_a_node_rests_from_lingering_that_has_gathered_nothing_in_its_second_half(
+    load: LightLoad, sent_after_s: float, later_s: float, lingers: bool
+) -> None:
+    load.lease(2)
+    load.clock.now_s += sent_after_s
+    load.send()
+    load.send()
+    assert load.after(0) == ["create_many"]
+    load.clock.now_s += LINGER_S
+    load.rounds.poll()
+    load.clock.now_s += later_s
+    assert load.apply_one() == "lease_many"
+    load.succeed()
+    assert load.after(0) == ([] if lingers else ["ack"])
 
 
 @pytest.mark.parametrize("jobs", [1, 5], ids=["a lone job", "a job waits for a slot"])
