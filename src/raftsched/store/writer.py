@@ -89,10 +89,11 @@ class Writer:
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table in self._with_large_values:
             return self.cursor(table).get(key)
-        if (stored := self._store.write.get(key, None, table)) is not None:
-            return self._store.codecs[table].decode(key, stored)
-        if (codec := self._store.codecs[table]).end:
-            open_cursor(self._store.write, self.tables, table, codec).verify_gap(key)
+        txn, codec = self._store.write, self._store.codecs[table]
+        if (stored := txn.get(key, None, table)) is not None:
+            return codec.decode(key, stored)
+        if codec.end:
+            open_cursor(txn, self.tables, table, codec).verify_gap(key)
         return None
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:

@@ -172,7 +172,10 @@ class DueIndex:
         touched = arrays.distinct(np.maximum(stored.searchsorted(wanted) - 1, 0))
         entries = ranges.unpack(stored.take(touched).view(DUE_RANGE))
         is_named = np.fromiter(map(set(named).__contains__, entries.due_keys()), np.bool_)
-        if np.count_nonzero(is_named):
+        if False not in is_named.tobytes():
+            self._rewrite(chunks, _without(stored, touched))
+            return entries
+        if True in is_named.tobytes():
             self._rewrite(chunks, ranges.merged(_without(stored, touched), ranges.pack(*entries.at(~is_named))))
         return entries.at(is_named)
 
