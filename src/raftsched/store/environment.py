@@ -391,6 +391,8 @@ class Store:
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
         # The results of `Writer.has_rows`, by table and prefix, each with the number of `written` keys that it covers.
         self.known_prefixes: defaultdict[Table, dict[bytes, tuple[bool, int]]] = defaultdict(dict)
+        # By table: the keys around the gap that `Writer.get` has verified last, and the number of `written` keys then.
+        self.known_gaps: dict[Table, tuple[bytes, bytes, int]] = {}
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
@@ -472,6 +474,7 @@ class Store:
     def _forget_written(self) -> None:
         for table in self.written.keys() & self.known_prefixes.keys():
             del self.known_prefixes[table]
+        self.known_gaps.clear()
         self.written.clear()
 
     def abort(self) -> None:
@@ -479,6 +482,7 @@ class Store:
         self.deferred.clear()
         self.written.clear()
         self.known_prefixes.clear()
+        self.known_gaps.clear()
         self.shared.clear()
         self.forget_codecs()
         if self._write is not None:

@@ -31,6 +31,7 @@ DIGEST_BYTES = 16
 _FEWEST_CURSOR_MOVES = 4
 # `has_rows` compares this many written keys with its prefix in the time of one search.
 _MOST_RECHECKED = 32
+_NO_GAP = b"", b"", 0
 
 
 class Hash(Protocol):
@@ -59,7 +60,7 @@ class Writer:
         self.shared = store.shared
         self._tags = store.tags
         self._written = store.written
-        self._known_prefixes = store.known_prefixes
+        self._known_prefixes, self._known_gaps = store.known_prefixes, store.known_gaps
         self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
         self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
@@ -92,9 +93,15 @@ class Writer:
         txn, codec = self._store.write, self._store.codecs[table]
         if (stored := txn.get(key, None, table)) is not None:
             return codec.decode(key, stored)
-        if codec.end:
-            open_cursor(txn, self.tables, table, codec).verify_gap(key)
+        if codec.end and not self._is_in_known_gap(table, key):
+            before, after = open_cursor(txn, self.tables, table, codec).gap_around(key)
+            self._known_gaps[table] = before, after, len(self._written.get(table, ()))
         return None
+
+    def _is_in_known_gap(self, table: lmdb._Database, key: bytes) -> bool:
+        """Whether the key's absence is verified already. The optional rows of one job mostly share a gap."""
+        before, after, writes = self._known_gaps.get(table, _NO_GAP)
+        return before < key < after and writes == len(self._written.get(table, ()))
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         return large_values.of(self.cursor(table)).get_part(key, start, stop)
@@ -266,6 +273,8 @@ class Writer:
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
         """Deletes a row, and returns whether it existed."""
+        if self._is_in_known_gap(table, key):
+            return False
         deleted = self.cursor(table).set_key(key) and self._store.write.delete(key, db=table)
         if deleted:
             self._hash.update(self._tags[table] + b"-" + key)

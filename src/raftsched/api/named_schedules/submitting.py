@@ -82,7 +82,8 @@ class Submitter:
         """
         offset, size = 0, len(edits)
         while offset < len(edits):
-            portion = Portion(copy.copy(common), edits[offset : offset + size], offset, omits_jobs)
+            portion = Portion(command_pb2.ScheduleRequest(), edits[offset : offset + size], offset, omits_jobs)
+            portion.request.CopyFrom(common)
             portion.request.count = len(portion.edits)
             if once is not None:
                 key = request_ids.key_of(once)

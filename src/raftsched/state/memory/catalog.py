@@ -258,7 +258,9 @@ class Catalog(ProfileCache):
         writer, contents = self._writer, {keys.content(serialized): serialized for serialized in users}
         for content, _ in writer.get_many(self._tables.schedule_ids, contents):
             del contents[content]
-        numbers = self._new_schedule_ids(len(contents)) if contents else ()
+        if not contents:
+            return {}
+        numbers = self._new_schedule_ids(len(contents))
         new, schedule_keys = contents.values(), [*map(keys.pack_small_id, numbers)]
         writer.put_each(self._tables.schedule_ids, [*contents], schedule_keys)
         writer.put_each(self._tables.schedules, schedule_keys, [rows.SCHEDULE.pack(users[one]) + one for one in new])

@@ -15,6 +15,7 @@ from typing import Any, cast
 import lmdb
 
 from raftsched.store.checksums.layout import (
+    ABOVE_ALL_KEYS,
     CHUNK_BYTES,
     STORED_CHUNK_BYTES,
     RowCodec,
@@ -76,6 +77,11 @@ class CheckedCursor:
         if (following := self._find(absent)) == absent:
             raise self._codec.error(absent, _OUT_OF_ORDER)
         return following
+
+    def gap_around(self, absent: bytes) -> tuple[bytes, bytes]:
+        """Like `verify_gap`, but returns the bounds between which the table has no key."""
+        following = self.verify_gap(absent)
+        return self.key(), following or ABOVE_ALL_KEYS
 
     def _find(self, key: bytes) -> bytes:
         """Returns the first key from `key` on, or b"". Unless that is `key`, the cursor ends on the row before it."""

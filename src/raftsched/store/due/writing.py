@@ -136,7 +136,7 @@ class DueIndex:
     def take_named(self, named: Collection[bytes]) -> Entries:
         """Removes those of the keys that are in the index, and returns their entries in firing order."""
         self.flush()
-        taken = self._extract(sorted(named))
+        taken = ranges.unpack(self._extract(sorted(named)).view(DUE_RANGE))
         return taken.at(np.lexsort((taken.jobs, taken.executions, taken.due_ms)))
 
     def _heads_ms(self) -> list[int]:
@@ -161,23 +161,25 @@ class DueIndex:
         chunks = self._chunks_for(new.tolist())
         self._rewrite(chunks, ranges.merged(np.frombuffer(b"".join(chunks.values()), PACKED), new))
 
-    def _extract(self, named: Sequence[bytes]) -> Entries:
+    def _extract(self, named: Sequence[bytes]) -> Packed:
         """Removes and returns the entries with these sorted keys, which may be absent, repeated or arbitrary bytes."""
         chunks = self._chunks_for(named[: bisect_left(named, keys.due_shard(keys.SHARDS))])
         stored = np.frombuffer(b"".join(chunks.values()), PACKED)
         if not len(stored):
-            return ranges.NO_ENTRIES
+            return stored
         wanted = np.frombuffer(_AFTER_KEY.join(named) + _AFTER_KEY, PACKED)
         # A key can only be in the last range that begins at or before it.
         touched = arrays.distinct(np.maximum(stored.searchsorted(wanted) - 1, 0))
-        entries = ranges.unpack(stored.take(touched).view(DUE_RANGE))
-        is_named = np.fromiter(map(set(named).__contains__, entries.due_keys()), np.bool_)
-        if False not in is_named.tobytes():
-            self._rewrite(chunks, _without(stored, touched))
-            return entries
-        if True in is_named.tobytes():
-            self._rewrite(chunks, ranges.merged(_without(stored, touched), ranges.pack(*entries.at(~is_named))))
-        return entries.at(is_named)
+        taken, rest, is_named = stored.take(touched), _without(stored, touched), set(named).__contains__
+        if not all(one.endswith(ranges.ONE_ENTRY) and is_named(one[: keys.DUE_BYTES]) for one in taken.tolist()):
+            # Some ranges have entries that stay.
+            entries = ranges.unpack(taken.view(DUE_RANGE))
+            goes = np.fromiter(map(is_named, entries.due_keys()), np.bool_)
+            if True not in goes.tobytes():
+                return stored[:0]
+            taken, rest = ranges.pack(*entries.at(goes)), ranges.merged(rest, ranges.pack(*entries.at(~goes)))
+        self._rewrite(chunks, rest)
+        return taken
 
     def _chunks_for(self, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
         """Returns the chunks in which these sorted keys or ranges belong, by key and in key order.

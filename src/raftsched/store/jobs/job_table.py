@@ -81,6 +81,13 @@ def get_each(reads: Reads, packed_jobs: Sequence[bytes]) -> list[bytes | None]:
     return list(map(dict(get_many(reads, packed_jobs)).get, packed_jobs))
 
 
+def get_existing(reader: Reader, packed_job: bytes) -> bytes:
+    """Raises ImpossibleState if the job does not exist."""
+    if (job_row := get(reader, packed_job)) is None:
+        raise ImpossibleState(f"job {keys.unpack_id(packed_job)} is missing, although other rows refer to it")
+    return job_row
+
+
 def get_all(reads: Reads, packed_jobs: Sequence[bytes]) -> list[bytes]:
     """Returns the row of each job. Raises ImpossibleState if a job does not exist."""
     found = get_many(reads, packed_jobs)

@@ -242,7 +242,7 @@ class _Batch:
                 message = f"Job {job}, a step of workflow {workflow}, has the name {name[1]!r}."
                 raise NameTaken(message, field="name", job_id=str(job))
             return None
-        (job_row,) = job_table.get_all(context.writer, [packed_job])
+        job_row = job_table.get_existing(context.writer, packed_job)
         is_present = schedule_records.is_present(context.writer, packed_job, job_row[rows.JOB_STATE])
         return (packed_job, job_row) if is_present else None
 

@@ -192,7 +192,7 @@ def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) 
 
 
 def _row(context: ApplyContext, packed_job: bytes) -> bytes:
-    return job_table.get_all(context.writer, [packed_job])[0]
+    return job_table.get_existing(context.writer, packed_job)
 
 
 def _stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
@@ -213,9 +213,12 @@ def _changes_settings(job_row: bytes, wanted: Wanted) -> bool:
 
 
 def _update_of(packed_job: bytes, job_row: bytes, wanted: Wanted) -> command_pb2.UpdateJob:
-    labels = rows.JobRow.unpack(job_row.removesuffix(rows.job_labels(job_row)) + wanted.labels).labels
-    settings = command_pb2.CreateJobs(profiles=[wanted.serialized_profile], jobs=[command_pb2.NewJob(labels=labels)])
-    return command_pb2.UpdateJob(job=keys.unpack_id(packed_job), settings=settings)
+    command = command_pb2.UpdateJob(job=keys.unpack_id(packed_job))
+    command.settings.profiles.append(wanted.serialized_profile)
+    job = command.settings.jobs.add()
+    if wanted.labels:
+        job.labels.update(rows.JobRow.unpack(job_row.removesuffix(rows.job_labels(job_row)) + wanted.labels).labels)
+    return command
 
 
 def _set_timing(command: command_pb2.UpdateJob, wanted: Wanted, due_ms: int) -> None:
