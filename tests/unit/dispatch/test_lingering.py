@@ -16,7 +16,7 @@ from raftsched.node.awaited_outcomes import EXPECTED_FOR_S, AwaitedOutcomes
 from raftsched.node.reports import SILENT_AFTER_S
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2, limit_pb2
-from tests.unit.dispatch.test_rounds import Setup
+from tests.unit.dispatch.round_support import Setup
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 

@@ -8,13 +8,11 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch.earlier.reports import REPORTS
-from raftsched.dispatch.earlier.rounds import use_level
-from raftsched.dispatch.fire_loop import let_create_fire
 from raftsched.dispatch.lease_planner import RETRIES_AT_ONCE
 from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
-from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
+from raftsched.dispatch.rounds import LONGEST_WAIT_S
 from raftsched.dispatch.urgency import urgency_of
 from raftsched.dispatch.worker_messages import release_command, renew_command
 from raftsched.internal.v1.command_pb2 import Command
@@ -24,46 +22,10 @@ from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 from tests.soak import seeds
-from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.dispatch.round_support import Setup
 from tests.unit.state.support import key_writes
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
-
-
-class Setup:
-    def __init__(self, node: Node) -> None:
-        self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
-        self.rounds = Rounds(machine=node.machine, submit=self.submitted, clock=self.clock, session_ttl_ms=10_000)
-        use_level(self.rounds, node.machine.level)
-        self.granted: list[Leased] = []
-
-    def connect(self, workers: int, credit: int, *, uses_exchanges: bool = True) -> None:
-        for _ in range(workers):
-            session = self.node.open_session()
-            self.rounds.planner.open(session, session, [QUEUE], self.granted.append, uses_exchanges=uses_exchanges)
-            self.rounds.planner.credit(session, credit)
-        for proposal in self.rounds.planner.plan_slots():
-            proposal.on_result(self.node.do(proposal.command))
-
-    def add(self, command: Command, ops: int = 1) -> list[Result]:
-        results: list[Result] = []
-        assert self.rounds.add(Proposal(command, ops, results.append))
-        return results
-
-    def apply_one(self) -> str | None:
-        command = self.submitted.commands.pop(0)
-        let_create_fire(command)
-        self.submitted.resolve(self.node.do(command))
-        return command.WhichOneof("op")
-
-    def run(self) -> list[str | None]:
-        """Runs a round, and returns its operations."""
-        self.clock.now_s += LONGEST_WAIT_S
-        self.rounds.poll()
-        applied = []
-        while self.submitted.commands:
-            applied.append(self.apply_one())
-        return applied
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.earlier.components import components_at
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
-from tests.unit.store.checksums.test_reads import add_checksums
 
 KEYS = [bytes((number,)) for number in range(10, 30)]
 VALUES = [key * 3 for key in KEYS]
@@ -171,25 +170,3 @@ def test_has_rows_follows_every_write_commit_and_abort(store: Store, writer: Wri
             present = {*committed}
         prefix = rng.choice([b"", b"a", b"b"])
         assert writer.has_rows(table, prefix) == any(key.startswith(prefix) for key in present)
-
-
-def test_a_verified_gap_never_hides_a_row_that_is_written_into_it(store: Store, writer: Writer) -> None:
-    rng, table, committed, present = random.Random(2), writer.tables.extras, set[bytes](), set[bytes]()
-    add_checksums(store)
-    for _ in range(3_000):
-        key = bytes((rng.randrange(12),))
-        if (step := rng.random()) < 0.1:
-            writer.put(table, key, b"x")
-            present.add(key)
-        elif step < 0.4:
-            assert writer.delete(table, key) == (key in present)
-            present.discard(key)
-        elif step < 0.45:
-            store.commit()
-            committed = {*present}
-        elif step < 0.5:
-            store.abort()
-            present = {*committed}
-        else:
-            assert writer.get(table, key) == (b"x" if key in present else None)
-    assert writer.has_all_checksums

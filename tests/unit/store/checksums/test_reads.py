@@ -152,3 +152,26 @@ def test_the_migration_leaves_pages_well_filled(store: Store, size: int) -> None
     while not writer.has_all_checksums:
         migration.advance(writer, 1_000)
     assert writer.view().used_bytes < 1.35 * before
+
+
+def test_a_verified_gap_never_hides_a_row_that_is_written_into_it(store: Store) -> None:
+    add_checksums(store)
+    writer = Writer(store)
+    rng, table, committed, present = random.Random(2), writer.tables.extras, set[bytes](), set[bytes]()
+    for _ in range(3_000):
+        key = bytes((rng.randrange(12),))
+        if (step := rng.random()) < 0.1:
+            writer.put(table, key, b"x")
+            present.add(key)
+        elif step < 0.4:
+            assert writer.delete(table, key) == (key in present)
+            present.discard(key)
+        elif step < 0.45:
+            store.commit()
+            committed = {*present}
+        elif step < 0.5:
+            store.abort()
+            present = {*committed}
+        else:
+            assert writer.get(table, key) == (b"x" if key in present else None)
+    assert writer.has_all_checksums
