@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import compress, repeat, starmap
+from itertools import chain, compress, repeat, starmap, takewhile
 from operator import is_, is_not, itemgetter, lt
 from typing import Any, cast
 
@@ -20,11 +20,12 @@ from raftsched.store.checksums.layout import (
     STORED_CHUNK_BYTES,
     RowCodec,
     seeds,
+    try_as_single_chunks,
     value_bytes,
 )
 from raftsched.store.files.large_values import LargeValueCursor
 
-_KEY, _VALUE = itemgetter(0), itemgetter(1)
+_KEY, _VALUE, _ROW, _IS_INTACT = itemgetter(0), itemgetter(1), itemgetter(0, 1), itemgetter(2)
 _OUT_OF_ORDER = "is near keys that are out of order"
 
 
@@ -206,8 +207,16 @@ class CheckedCursor:
         return self._rows(self._cursor.iterprev, keys=keys, values=values)
 
     def _rows(self, iterate: Callable[..., Iterator[Any]], *, keys: bool, values: bool) -> Iterator[Any]:
-        if self._large is not None:
-            read = (self.item if keys else self.value) if values else self._verified_key
+        read = (self.item if keys else self.value) if values else self._verified_key
+        if self._large is not None or self._codec.end != ABOVE_ALL_KEYS or self._codec.exempt:
             return (read() for _ in iterate(values=False))
-        verified = self._codec.decode_each(iterate())
-        return verified if keys and values else map(_VALUE if values else _KEY, verified)
+        pick = (_ROW if keys else _VALUE) if values else _KEY
+        return chain.from_iterable(self._runs(try_as_single_chunks(iterate()), pick, read))
+
+    def _runs(self, tried: Iterator[Any], pick: Callable[[Any], Any], read: Callable[[], Any]) -> Iterator[Any]:
+        """Yields runs of small, intact rows, which take no Python code. `read` handles each row between two runs."""
+        while True:
+            yield map(pick, takewhile(_IS_INTACT, tried))
+            if not self.key():
+                return
+            yield (read(),)

@@ -8,7 +8,7 @@ and so is an empty value. A checksum is the XXH32 of the row's key and the chunk
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, tee
 from operator import add, eq, itemgetter
 
 import lmdb
@@ -22,6 +22,7 @@ STORED_CHUNK_BYTES = 4_080
 CHUNK_BYTES = STORED_CHUNK_BYTES - CHECKSUM_BYTES
 ABOVE_ALL_KEYS = b"\xff" * (MAX_KEY_BYTES + 1)
 
+_KEY, _STORED = itemgetter(0), itemgetter(1)
 _CHUNK_PART, _CHECKSUM_PART = slice(-CHECKSUM_BYTES), slice(-CHECKSUM_BYTES, None)
 _CHUNK, _CHECKSUM = itemgetter(_CHUNK_PART), itemgetter(_CHECKSUM_PART)
 # An error shows only so much of a key: enough for an id, but not for a name, which may be confidential.
@@ -43,6 +44,15 @@ def split(stored: bytes) -> tuple[list[bytes], list[bytes]]:
     """Returns the chunks and their checksums, unverified."""
     parts = [stored[at : at + STORED_CHUNK_BYTES] for at in range(0, len(stored) or 1, STORED_CHUNK_BYTES)]
     return [*map(_CHUNK, parts)], [*map(_CHECKSUM, parts)]
+
+
+def try_as_single_chunks(stored_rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes, bool]]:
+    """Yields each row's key and value, and whether the row is one intact chunk. It never reads ahead."""
+    for_keys, for_values, for_checksums = tee(stored_rows, 3)
+    keys, hashed_keys = tee(map(_KEY, for_keys))
+    values, hashed_values = tee(map(_CHUNK, map(_STORED, for_values)))
+    checksums = map(xxh32_digest, map(add, hashed_keys, hashed_values))
+    return zip(keys, values, map(bytes.endswith, map(_STORED, for_checksums), checksums), strict=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +115,6 @@ class RowCodec:
             if all(map(eq, stored, map(add, values, map(xxh32_digest, map(add, keys, values))))):
                 return values
         return [*map(self.decode, keys, stored)]
-
-    def decode_each(self, stored_rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields each row's key and value. It never reads ahead."""
-        covers_all = self._covers_all
-        for key, stored in stored_rows:
-            is_one_chunk = covers_all and (value := stored[_CHUNK_PART]) + xxh32_digest(key + value) == stored
-            yield key, value if is_one_chunk else self.decode(key, stored)
 
     def verify(self, stored_rows: Iterable[tuple[bytes, bytes]]) -> None:
         if self.end and (columns := [*zip(*stored_rows, strict=True)]):

@@ -25,15 +25,9 @@ _RETRY_CHUNKS = 8
 
 def first_ms(reader: Reads, shards: Iterable[int]) -> int | None:
     """Returns the earliest due time in these shards; None if they are empty."""
-    cursor, heads, key = reader.cursor(reader.tables.due), [], b""
-    for prefix in sorted(map(keys.due_shard, shards)):
-        # One search passes over any number of empty shards.
-        if key < prefix:
-            if not cursor.set_range(prefix):
-                break
-            key = cursor.key()
-        if key.startswith(prefix):
-            heads.append(key)
+    cursor = reader.cursor(reader.tables.due)
+    prefixes = map(keys.due_shard, shards)
+    heads = [cursor.key() for prefix in prefixes if cursor.set_range(prefix) and cursor.key().startswith(prefix)]
     return min(map(keys.due_ms_of, heads), default=None)
 
 
