@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 from typing import Any
 
 import sqlalchemy as sql
@@ -37,7 +37,7 @@ from raftsched.outbox.sqlalchemy import Outbox
 from tests.cluster.harness import Cluster
 
 ZONES = ("Europe/Berlin", "America/New_York", "Asia/Tokyo", "UTC")
-CALLS = 200
+CALLS, TURN_JOBS = 200, 100_000
 app = Worker(send_timeout=60)
 
 
@@ -57,7 +57,7 @@ def name_of(number: int) -> str:
 
 class Meter:
     def __init__(self, cluster: Cluster) -> None:
-        self._pid = cluster.nodes[1].pid
+        self._pid, self.addresses = cluster.nodes[1].pid, (cluster.addresses[1],)
 
     def of(self, count: int, work: Callable[[], object]) -> dict[str, float]:
         began_s, cpu_s = time.monotonic(), read_process(self._pid).cpu_s
@@ -73,22 +73,31 @@ class Meter:
 def one_node(directory: Path) -> Iterator[Meter]:
     with closing(Cluster(directory, nodes=1, session_ttl_ms=10_000)) as cluster:
         cluster.start()
-        app.addresses = (cluster.addresses[1],)
         yield Meter(cluster)
 
 
-def create_plain(meter: Meter, count: int) -> dict[str, float]:
+def create_plain(meter: Meter, numbers: range) -> dict[str, float]:
     def spec(at: int) -> JobSpec:
         name, payload = f"remind@{name_of(at)}", b'{"user":%d}' % at
         return JobSpec("remind", name=name, payload=payload, content_type="application/json", **timing(at))
 
-    with SyncClient(app.addresses) as client:
-        return meter.of(count, lambda: client.create_many(map(spec, range(count))))
+    with SyncClient(meter.addresses) as client:
+        return meter.of(len(numbers), lambda: client.create_many(map(spec, numbers)))
 
 
 def save_all(meter: Meter, numbers: range) -> dict[str, float]:
     changes = (remind.recurring(name_of(at), **timing(at)).prepare(at) for at in numbers)
     return meter.of(len(numbers), lambda: app.schedule_many(changes))
+
+
+def import_in_turns(plain: Meter, named: Meter, count: int) -> list[dict[str, float]]:
+    """Returns the costs of `create_many` and of the import. They alternate, because a machine's speed drifts."""
+    parts = [range(first, min(first + TURN_JOBS, count)) for first in range(0, count, TURN_JOBS)]
+    turns = [(create_plain(plain, part), save_all(named, part)) for part in parts]
+    return [
+        {key: round(fmean([one[key] for one in costs], [*map(len, parts)]), 1) for key in costs[0]}
+        for costs in zip(*turns, strict=True)
+    ]
 
 
 def list_users(meter: Meter, count: int) -> dict[str, float]:
@@ -156,13 +165,15 @@ def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[st
 
 
 def measure(directory: Path, count: int, rounds: int) -> list[dict[str, Any]]:
-    with one_node(directory / "plain") as meter:
-        plain = create_plain(meter, count)
     with one_node(directory / "few") as meter:
+        app.addresses = meter.addresses
         save_all(meter, range(1_000))
         few = list_users(meter, 1_000)
     with one_node(directory / "named") as meter:
-        imported, again = save_all(meter, range(count)), save_all(meter, range(count))
+        app.addresses = meter.addresses
+        with one_node(directory / "plain") as other:
+            plain, imported = import_in_turns(other, meter, count)
+        again = save_all(meter, range(count))
         many = list_users(meter, count)
         asyncio.run(add_dead_letters(min(10_000, count)))
         single = single_calls(meter, rounds, directory / "outbox.db")
