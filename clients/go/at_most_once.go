@@ -102,7 +102,7 @@ func (s *session) lapse(now time.Duration) (ended bool) {
 			listed[l.Token] = true
 		}
 	}
-	for l := range s.lingering {
+	for l := range s.overstaying {
 		if l.startsOnce() && l.awaited {
 			listed[l.Token] = true
 		}
@@ -132,7 +132,7 @@ func (s *session) lapse(now time.Duration) (ended bool) {
 func (s *session) stopAndReport(l *lease, err error, now time.Duration) {
 	l.stop(ErrLeaseLost)
 	s.finish(l, encoded{}, err)
-	l.failed, s.lingering[l] = nil, now
+	l.failed, s.overstaying[l] = nil, now
 }
 
 func outcomeUnknownAfter(grace time.Duration) error {

@@ -121,7 +121,7 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	busy := time.Since(l.began) + l.claimTime
 	free := func() {
 		s.running--
-		delete(s.lingering, l)
+		delete(s.overstaying, l)
 		if l.failed == nil || s.stats.isSlow(busy) {
 			s.stats.record(busy, len(l.payload))
 		}
@@ -136,7 +136,7 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 		if l.failed == nil || s.OnError == nil {
 			free()
 		} else {
-			failed, s.lingering[l] = l.failed, uptime()
+			failed, s.overstaying[l] = l.failed, uptime()
 		}
 	})
 	if failed != nil {

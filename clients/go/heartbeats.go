@@ -97,7 +97,7 @@ func (s *session) addHeartbeat(st *stream, now time.Duration) {
 			message.HeldTokens = append(message.HeldTokens, one.arriving)
 		}
 	}
-	for l := range s.lingering {
+	for l := range s.overstaying {
 		if l.awaited && !slices.Contains(message.HeldTokens, l.Token) {
 			message.HeldTokens = append(message.HeldTokens, l.Token)
 		}

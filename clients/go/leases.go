@@ -197,7 +197,7 @@ func (s *session) abandon(l *lease, cause error) bool {
 	l.ended = true
 	if l.stop != nil {
 		l.stop(cause)
-		s.lingering[l] = uptime()
+		s.overstaying[l] = uptime()
 		s.queueProgress(l)
 		s.queueOutput(l)
 	}
@@ -331,7 +331,7 @@ func (s *session) queueProgress(l *lease) {
 func (s *session) checkLeases(now time.Duration) {
 	maps.DeleteFunc(s.declined, func(_ leaseKey, at time.Duration) bool { return now-at > declinedFor })
 	clear(s.unannounced)
-	s.unannounced, s.longRunning = s.unannounced[:0], len(s.lingering)
+	s.unannounced, s.longRunning = s.unannounced[:0], len(s.overstaying)
 	clock := time.Now()
 	var checkpoints []*lease
 	for _, l := range s.byID {
@@ -341,7 +341,7 @@ func (s *session) checkLeases(now time.Duration) {
 		if l.timedOut() {
 			l.awaited = true
 			s.finish(l, encoded{}, ErrRunTimeout)
-			s.lingering[l] = now
+			s.overstaying[l] = now
 			continue
 		}
 		// Reports would pile up during an outage.

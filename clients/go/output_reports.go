@@ -56,7 +56,7 @@ func (s *session) findOutput(key leaseKey) *output {
 	if l := s.byID[key.id]; l != nil && l.Token == key.token {
 		return l.writtenOutput()
 	}
-	for l := range s.lingering {
+	for l := range s.overstaying {
 		if l.ID == key.id && l.Token == key.token {
 			return l.writtenOutput()
 		}

@@ -77,7 +77,7 @@ func newSession(ctx context.Context, settings Worker, client *Client) *session {
 		client:     client,
 		base:       context.WithoutCancel(ctx),
 		drainBegun: make(chan struct{}),
-		watchdog:   watchdog{lingering: map[*lease]time.Duration{}},
+		watchdog:   watchdog{overstaying: map[*lease]time.Duration{}},
 		wakeMoved:  make(chan struct{}, 1),
 		leases:     leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
 	}
@@ -261,7 +261,7 @@ func (s *session) lose(reason string) {
 	s.id, s.cluster, s.validUntil, s.streams, s.hasAbandoned = 0, "", 0, nil, false
 	s.unsent, s.resends = reportQueue{}, reportQueue{}
 	// The output of the stopped handlers is sent in the next session, when they return.
-	for l := range s.lingering {
+	for l := range s.overstaying {
 		l.finalSize = 0
 	}
 	clear(s.byID)

@@ -17,16 +17,16 @@ const giveUpFactor = 10
 
 // watchdog detects stuck handlers. The session's lock guards it.
 type watchdog struct {
-	// lingering holds the leases that have ended but still occupy a slot, each with the uptime of its end.
-	lingering map[*lease]time.Duration
+	// overstaying holds the leases that have ended but still occupy a slot, each with the uptime of its end.
+	overstaying map[*lease]time.Duration
 	// stuckBefore is the number of stuck handlers at the last check. They are logged when the number grows.
 	stuckBefore int
 }
 
-// stuck returns the handler's name for each slot that has lingered for this multiple of StuckAfter.
+// stuck returns the handler's name for each slot that has overstayed for this multiple of StuckAfter.
 func (s *session) stuck(factor time.Duration) (names []string) {
 	now := uptime()
-	for l, since := range s.lingering {
+	for l, since := range s.overstaying {
 		if (now-since)/factor >= s.StuckAfter {
 			names = append(names, l.Handler)
 		}
@@ -35,7 +35,7 @@ func (s *session) stuck(factor time.Duration) (names []string) {
 }
 
 func (s *session) checkStuck() {
-	if len(s.lingering) == 0 {
+	if len(s.overstaying) == 0 {
 		s.stuckBefore = 0
 		return
 	}
