@@ -88,7 +88,7 @@ class Rounds:
         submit: Submit,
         clock: Clock,
         session_ttl_ms: int,
-        are_outcomes_awaited: Callable[[], bool] = lambda: True,
+        are_outcomes_awaited: Callable[[], bool],
     ) -> None:
         self._machine, self._are_outcomes_awaited = machine, are_outcomes_awaited
         self._submit = submit

@@ -56,7 +56,7 @@ class IdCache:
         self._ids[slots] = ids
         # If two of the ids share a slot, NumPy does not promise which of them was stored. So the slots are read back,
         # and only the records of the stored ids are written.
-        if ids.size > 1 and False in (is_stored := self._ids[slots] == ids).tobytes():
+        if False in (is_stored := self._ids[slots] == ids).tobytes():
             slots, opaque = slots[is_stored], opaque[is_stored]
         self._records[slots] = opaque
 

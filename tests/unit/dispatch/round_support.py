@@ -13,7 +13,13 @@ from tests.unit.state.support.machines import QUEUE, Node
 class Setup:
     def __init__(self, node: Node) -> None:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
-        self.rounds = Rounds(machine=node.machine, submit=self.submitted, clock=self.clock, session_ttl_ms=10_000)
+        self.rounds = Rounds(
+            machine=node.machine,
+            submit=self.submitted,
+            clock=self.clock,
+            session_ttl_ms=10_000,
+            are_outcomes_awaited=lambda: True,
+        )
         use_level(self.rounds, node.machine.level)
         self.granted: list[Leased] = []
 

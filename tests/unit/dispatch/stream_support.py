@@ -27,7 +27,13 @@ class LoopOnlyCore:
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})
         self.loop_submitted, self.clock = Submitted(), ManualClock()
-        self.rounds = Rounds(machine=self.views, submit=self.loop_submitted, clock=self.clock, session_ttl_ms=10_000)
+        self.rounds = Rounds(
+            machine=self.views,
+            submit=self.loop_submitted,
+            clock=self.clock,
+            session_ttl_ms=10_000,
+            are_outcomes_awaited=lambda: True,
+        )
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1

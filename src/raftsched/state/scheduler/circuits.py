@@ -97,8 +97,9 @@ class Circuits:
         for slot in (removed := sorted(slots)):
             del self.by_slot[slot]
             add_count(self.kinds, Scope.of(slot).kind, -1)
-            self._writer.delete(self._writer.tables.meta, circuit_rows.work_key(slot))
             self._close(slot)
+        if removed:
+            self._writer.delete_each(self._writer.tables.meta, [*map(circuit_rows.work_key, removed)])
         return removed
 
     def excess(self) -> list[int]:

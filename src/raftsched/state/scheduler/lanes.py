@@ -9,7 +9,7 @@ apart from the LANE_FLAGS, because keys then have queues of their own (key_queue
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import pairwise
+from io import BytesIO
 from typing import NamedTuple
 
 import numpy as np
@@ -108,7 +108,7 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
     records, packed = records.take(order), entries.take(order).tobytes()
     starts = arrays.run_starts(records.view(_PREFIXES)["lane"])
     firsts, offsets = records.take(starts), [*(starts * ENTRY_BYTES).tolist(), len(packed)]
-    parts = [packed[start:stop] for start, stop in pairwise(offsets)]
+    parts = [*map(BytesIO(packed).read, (arrays.run_lengths(starts, len(records)) * ENTRY_BYTES).tolist())]
     tenants, keys, heads = firsts["tenant"].tolist(), firsts["concurrency_key"].tolist(), firsts.tobytes()
     for start, stop in arrays.runs(firsts.view(_PREFIXES)["group"]):
         queue, rank, group, _, _, _ = _RECORD.unpack_from(heads, start * READY.itemsize)

@@ -5,6 +5,7 @@ complement of the packed ids, with 0 for the names that it lacks. So it is negat
 """
 
 from collections.abc import Callable
+from operator import itemgetter
 from typing import NamedTuple
 
 from raftsched.state.scheduler.shares.ledgers import hashed
@@ -61,5 +62,5 @@ def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
 
 def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:
     """Returns the slots of the scopes of this kind that cover the items at these positions."""
-    names = zip(*(columns(name)[positions].tolist() for name in Scope._fields), strict=True)
-    return [~((queue << 96 | space << 64 | handler << 32 | tenant) & kind) for queue, space, handler, tenant in names]
+    names = (columns(name)[positions].tolist() for name in ("queue", "tenant", "handler", "namespace"))
+    return [*map(itemgetter(KINDS.index(kind)), map(slots_over, *names))]

@@ -9,7 +9,7 @@ and so is an empty value. A checksum is the XXH32 of the row's key and the chunk
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, tee
-from operator import add, eq, itemgetter
+from operator import add, itemgetter
 
 import lmdb
 from xxhash import xxh32_digest
@@ -112,7 +112,7 @@ class RowCodec:
     def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes]) -> list[bytes]:
         if self._covers_all and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
             values = [*map(_CHUNK, stored)]
-            if all(map(eq, stored, map(add, values, map(xxh32_digest, map(add, keys, values))))):
+            if [*map(_CHECKSUM, stored)] == [*map(xxh32_digest, map(add, keys, values))]:
                 return values
         return [*map(self.decode, keys, stored)]
 

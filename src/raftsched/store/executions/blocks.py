@@ -28,7 +28,7 @@ from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
-from raftsched.store.executions.values import Reference
+from raftsched.store.executions.values import REFERENCE_BYTES, Reference
 
 # Reading one execution fetches all records of its execution block, and reading one error fetches all its errors. So a
 # large batch is split. A block has at most this many executions, and packed errors of about this size.
@@ -75,8 +75,8 @@ def pack(batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | N
 
 
 def _pack_ends(results: Sequence[bytes]) -> bytes:
-    ends = np.fromiter(map(len, results), np.int64, len(results)).cumsum()
-    if Reference in set(map(type, results)):
+    ends = (sizes := np.fromiter(map(len, results), np.int64, len(results))).cumsum()
+    if True in (sizes == REFERENCE_BYTES).tobytes():
         ends += [_IS_REFERENCE * isinstance(result, Reference) for result in results]
     return ends.astype(_RESULT_END).tobytes()
 

@@ -21,6 +21,7 @@ from raftsched.store.writer import Writer
 
 # The key of the first piece, and the size of the whole value.
 _REFERENCE = struct.Struct(">QI")
+REFERENCE_BYTES = _REFERENCE.size
 # This bit of the size says that the pieces leave room for their checksums. It is set from level 6 on.
 _LEAVES_ROOM = 1 << 31
 # LMDB rounds a row of more than half a page up to whole pages, so 2,100 bytes would take 4,096. A value's first piece

@@ -29,7 +29,7 @@ def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
 
 def current_jobs(reads: Reads, names: Sequence[Name]) -> list[bytes | None]:
     """Like `current_job`, for each of the names."""
-    if len(names) == 1 or reads.entries(reads.tables.names):
+    if reads.entries(reads.tables.names):
         return [current_job(reads, *name) for name in names]
     wanted = _sorted_keys(names)
     return [*map(dict(reads.get_many(reads.tables.sorted_names, wanted)).get, wanted)]

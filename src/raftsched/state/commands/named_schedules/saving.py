@@ -105,7 +105,7 @@ def pause(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
 
 def stop_paused(context: ApplyContext, packed_job: bytes) -> list[CancelNeedsWorker]:
     """Ends the runs of a paused schedule, unless it catches up."""
-    if not skips_missed_ticks(context, packed_job, job_row := _row(context, packed_job)):
+    if not skips_missed_ticks(context, packed_job, job_row := job_table.get_existing(context.writer, packed_job)):
         return []
     # The queue is emptied first, or the end of an execution would start the next occurrence.
     overlap.skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_PAUSED)
@@ -134,7 +134,7 @@ def save(
     outcome: ScheduleOutcome,
 ) -> bool:
     """Makes the job equal to the wanted one, and returns whether they differed. `before` is its former record."""
-    job_row = _row(context, packed_job)
+    job_row = job_table.get_existing(context.writer, packed_job)
     command = _update_of(packed_job, job_row, wanted)
     if _changes_payload(context, packed_job, wanted):
         command.changes_payload, command.settings.jobs[0].payload = True, wanted.payload
@@ -153,7 +153,7 @@ def save(
             if not is_stale:
                 outcome.leased += stopping.withdraw_unstarted(context, packed_job, job_row)
             # An update restarts only a COMPLETED job.
-            completed = rows.changed_job(_row(context, packed_job), state=rows.JOB_COMPLETED)
+            completed = rows.changed_job(job_table.get_existing(context.writer, packed_job), state=rows.JOB_COMPLETED)
             job_table.put(context.writer, packed_job, completed)
     keeps_runs = not restarts and _changes_only_zone(
         stored, new, keeps_local_start=before.times.start == _start_of(wanted)
@@ -189,10 +189,6 @@ def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) 
             return is_past or date_ms <= last.scheduled_for_ms
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     return is_past and (execution_key != keys.NO_EXECUTION or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED)
-
-
-def _row(context: ApplyContext, packed_job: bytes) -> bytes:
-    return job_table.get_existing(context.writer, packed_job)
 
 
 def _stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
@@ -288,7 +284,7 @@ def _changes_only_zone(
 
 def _complete_at_max_runs(context: ApplyContext, packed_job: bytes, every_ms: int) -> None:
     """Completes a job that has no run left, so that it does not show a next tick."""
-    job_row = _row(context, packed_job)
+    job_row = job_table.get_existing(context.writer, packed_job)
     runs = int.from_bytes(context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS)) or b"")
     limit = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.max_runs
     if 0 < limit <= runs and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
@@ -301,7 +297,7 @@ def _complete_at_max_runs(context: ApplyContext, packed_job: bytes, every_ms: in
 
 def _complete(context: ApplyContext, packed_job: bytes, last_ms: int) -> None:
     """Completes a job, which keeps its pause. `last_ms` becomes the time in its row."""
-    job_row = _row(context, packed_job)
+    job_row = job_table.get_existing(context.writer, packed_job)
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
         completed_pause.set_paused(context, packed_job)

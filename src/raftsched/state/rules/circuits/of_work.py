@@ -144,12 +144,13 @@ def least_slot_ms(context: ApplyContext, failed: ExecutionBatch) -> Ints | int:
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     circuits, columns = context.limits.circuits, context.catalog.columns(succeeded["profile"])
-    started_ms = streaks.starts_ms(succeeded)
+    started_ms, ended = streaks.starts_ms(succeeded), []
     for slot, own in (found := [*circuits.covering(columns.__getitem__, circuits.by_slot)]):
         if streaks.add_successes(context.circuit_settings, circuits.by_slot[slot], started_ms[own], context.now_ms):
             circuits.put(slot, circuits.by_slot[slot])
         else:
-            circuits.remove([slot])
+            ended.append(slot)
+    circuits.remove(ended)
     context.limits_eased([slot for slot, _ in found if slot in circuits.switched])
 
 

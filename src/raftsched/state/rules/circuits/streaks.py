@@ -74,7 +74,7 @@ def add_failure(settings: CircuitSettings, circuit: Circuit, attempt: Attempt, n
 
 def add_successes(settings: CircuitSettings, circuit: Circuit, started_ms: Ints, now_ms: int) -> bool:
     """Returns whether the circuit must still be stored."""
-    is_recent = int(started_ms.max()) >= circuit.began_ms
+    is_recent = arrays.largest(started_ms) >= circuit.began_ms
     if circuit.opened_ms and not is_recent:
         return True
     if circuit.opened_ms:

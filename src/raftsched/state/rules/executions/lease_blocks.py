@@ -33,6 +33,8 @@ def newest(
     context: ApplyContext, session: int, count: int = _SAMPLED_BLOCKS, leased_ms: range = range(keys.MAX_MS + 1)
 ) -> list[rows.LeaseRow]:
     """Returns those of a session's newest blocks that were leased at these times, as a sample of what it runs."""
+    if not leased_ms:
+        return []
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
     has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
     blocks = []
@@ -127,7 +129,7 @@ def end_unsettled(context: ApplyContext, ended: ExecutionBatch) -> None:
 def _remove_from(context: ApplyContext, lease_keys: Sequence[bytes], positions: Ints, ended: ExecutionBatch) -> None:
     """Removes each execution from the lease block at its position in `lease_keys`. Deletes emptied blocks."""
     writer, tables, profiles = context.writer, context.tables, ended["profile"]
-    stored = [_existing(context, key) for key in lease_keys]
+    stored = writer.get_all(tables.leases, lease_keys)
     shortened = lease_rows.without(stored, positions, ended.ids, profiles)
     counts = np.bincount(positions, minlength=len(lease_keys)).tolist()
     for key, before, left, count in zip(lease_keys, stored, shortened, counts, strict=True):
