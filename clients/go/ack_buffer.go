@@ -19,6 +19,9 @@ const (
 	fullBytes = 32 << 20
 	// An outcome should reach the cluster at least this long before its run timeout ends.
 	deadlineMargin = 250 * time.Millisecond
+	// The oldest report counts as stalled after stalledAfter without progress. After it has given up reports, the worker
+	// says so for stalledShownFor, because its next large report will stall too.
+	stalledAfter, stalledShownFor = 30 * time.Second, 2 * time.Minute
 )
 
 // ackBuffer holds the reports that have yet to be sent. Sent reports stay in stream.unconfirmed until a node confirms
@@ -34,6 +37,11 @@ type ackBuffer struct {
 	sequence    uint64
 	// pausedUntil is the uptime before which no report is sent, because a node has asked for a retry.
 	pausedUntil time.Duration
+	// oldest is the oldest unconfirmed report at the last renewal, which had then made no progress for oldestWaited.
+	oldest       *report
+	oldestWaited time.Duration
+	// stalledUntil is the uptime until which heartbeats say that reports were given up.
+	stalledUntil time.Duration
 }
 
 func (b *ackBuffer) isFull() bool { return b.unsent.bytes+b.resends.bytes >= fullBytes }
@@ -47,6 +55,13 @@ type report struct {
 	progress *pb.ProgressReport
 	// output has only the fields about the output.
 	output *pb.Note
+	// made is the uptime of the loop's last check before the report was made.
+	made time.Duration
+}
+
+func (s *session) queueReport(r *report) {
+	r.made = s.checkedAt
+	s.unsent.push(r)
 }
 
 func (r *report) bytes() int {
@@ -217,7 +232,7 @@ func (s *session) onConfirm(st *stream, confirm *pb.Confirm) {
 	now, message := uptime(), st.unconfirmed[i]
 	if confirm.Retry {
 		s.requeueReports(st, i)
-		s.pausedUntil, st.suspect = now+retryPause, true
+		s.pausedUntil, st.suspect, s.oldestWaited = now+retryPause, true, 0
 		s.probe(st, now)
 		return
 	}

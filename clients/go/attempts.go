@@ -178,7 +178,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 		}
 	}
 	outcome.output = l.closingNote(outcome.failure, l.interrupted || err == errHandedBack)
-	s.unsent.push(outcome)
+	s.queueReport(outcome)
 }
 
 func (s *session) noteFailure(l *lease, err error) {

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -38,6 +39,10 @@ const (
 	// How long the client avoids a node after an error, and after a timeout.
 	avoidAfterError   = time.Second
 	avoidAfterTimeout = 15 * time.Second
+
+	// A node without a quorum refuses a read with this header, instead of answering from its stale state. A read has it
+	// in its first round of attempts only, so that it still gets an answer when no node has a quorum.
+	preferQuorum = "raftsched-prefer-quorum"
 )
 
 // Client calls the API of a cluster. It is safe for concurrent use; share one among all goroutines.
@@ -123,6 +128,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	requestID, isFinal := c.prepare(message.ProtoReflect(), &generated), false
 	defer func() { c.ids.end(generated, isFinal) }()
 	_, isBulk := message.(*pb.BulkCreateJobsRequest)
+	isRead := message.ProtoReflect().Descriptor().Fields().ByName("read") != nil
 	create, isSend := message.(*pb.CreateJobRequest)
 	isSend = isSend && slices.Contains(options, preferStream)
 	// bestError is returned if the call runs out of time. An error from a node is preferred to a network error, because
@@ -143,6 +149,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		}
 		token, began := c.config.tokens.get(), time.Now()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
+		if isRead && attempt <= max(len(c.nodes), 2) && c.hasAlternative(node) {
+			attemptCtx = metadata.AppendToOutgoingContext(attemptCtx, preferQuorum, "1")
+		}
 		channel, release := node.acquire()
 		var got delivery
 		var err error
@@ -178,6 +187,11 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			return outcomeUnknown(failure)
 		}
 		if ctx.Err() == nil && c.config.tokens.hasReplacement(token, failure) {
+			continue
+		}
+		// Nodes before 0.7.0 refuse the request id of a signal as an unknown field.
+		if signal, ok := message.(*pb.SignalJobRequest); ok && signal.RequestId != nil && failure.Metadata["number"] == "7" {
+			signal.RequestId = nil
 			continue
 		}
 		if isTooLate || !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
@@ -301,11 +315,19 @@ func (c *Client) pick() *node {
 	defer c.mu.Unlock()
 	for range len(c.nodes) + 1 {
 		c.cursor = (c.cursor + 1) % len(c.nodes)
-		if time.Now().After(c.nodes[c.cursor].avoidUntil) {
+		if !c.nodes[c.cursor].isAvoided(time.Now()) {
 			break
 		}
 	}
 	return c.nodes[c.cursor]
+}
+
+// hasAlternative reports whether a retry may reach another node. A single address may be a load balancer's.
+func (c *Client) hasAlternative(picked *node) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	return len(c.nodes) == 1 || slices.ContainsFunc(c.nodes, func(n *node) bool { return n != picked && !n.isAvoided(now) })
 }
 
 func (c *Client) avoid(node *node, duration time.Duration) {

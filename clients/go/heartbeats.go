@@ -50,6 +50,7 @@ func (s *session) checkStreams(now time.Duration) {
 			s.probe(st, now)
 		}
 	}
+	s.warnClients()
 	// Counting from the renewal makes the workers that one round has renewed return together (rule W25).
 	interval := s.heartbeatInterval + min(s.renewalTime, s.heartbeatInterval/10)
 	if home := s.home(); home != nil && s.renewed < s.lastHeartbeat.sequence {
@@ -59,6 +60,18 @@ func (s *session) checkStreams(now time.Duration) {
 	if st := s.streamAfter(s.heartbeatOver); st != nil && s.reached(s.lastHeartbeat.sent+interval, now) {
 		s.heartbeatOver = st
 		s.addHeartbeat(st, now)
+	}
+}
+
+// warnClients has this process's calls avoid the nodes that the streams have found unusable (rule W61).
+func (s *session) warnClients() {
+	for _, address := range s.client.config.Nodes {
+		isTrusted := func(st *stream) bool { return st.address == address && st.usable() && !st.suspect }
+		if len(s.streams) > 0 && !s.closed && !slices.ContainsFunc(s.streams, isTrusted) {
+			avoidedUntil.Store(address, time.Now().Add(2*s.heartbeatInterval))
+		} else {
+			avoidedUntil.Delete(address)
+		}
 	}
 }
 
@@ -88,7 +101,7 @@ func (s *session) addEarlyHeartbeat(st *stream, now time.Duration) {
 func (s *session) addHeartbeat(st *stream, now time.Duration) {
 	s.lastHeartbeat = heartbeat{s.lastHeartbeat.sequence + 1, now}
 	st.heartbeats = append(st.heartbeats, s.lastHeartbeat)
-	message := &pb.Heartbeat{Sequence: s.lastHeartbeat.sequence, Draining: s.draining}
+	message := &pb.Heartbeat{Sequence: s.lastHeartbeat.sequence, Draining: s.draining, IsStalled: s.isStalled(now)}
 	for token := range s.batches {
 		message.HeldTokens = append(message.HeldTokens, token)
 	}
@@ -112,6 +125,8 @@ func (s *session) onRenewed(st *stream, sequence uint64) {
 		return
 	}
 	sent := st.heartbeats[i].sent
+	// A longer gap was an outage, in which no report could get through.
+	s.watchReports(min(max(sent-s.renewedSent, 0), 2*s.heartbeatInterval))
 	s.validUntil, s.renewedSent = max(s.validUntil, sent+s.ttl), max(s.renewedSent, sent)
 	if sequence > s.renewed {
 		s.renewed, s.renewalTime = sequence, uptime()-sent

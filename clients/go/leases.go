@@ -322,7 +322,7 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 func (s *session) queueProgress(l *lease) {
 	if progress := l.progress.Load(); progress != l.sentProgress {
 		l.sentProgress, l.progressDue = progress, uptime()+progressInterval
-		s.unsent.push(&report{lease: l, progress: progress})
+		s.queueReport(&report{lease: l, progress: progress})
 	}
 }
 

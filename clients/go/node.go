@@ -14,7 +14,8 @@ import (
 // may have forgotten the connection, or the name may lead elsewhere now. It is also replaced if the node cannot serve,
 // because a balancer may lead a new connection to another node. The calls and streams on a replaced channel may finish.
 type node struct {
-	dial func() (*grpc.ClientConn, error)
+	address string
+	dial    func() (*grpc.ClientConn, error)
 	// The client's lock guards avoidUntil, and timedOut, which says that a timeout has set it.
 	avoidUntil time.Time
 	timedOut   bool
@@ -27,6 +28,16 @@ type node struct {
 	closed bool
 }
 
+// avoidedUntil maps each address that a worker in this process has found unusable to the time.Time until which all
+// clients avoid it.
+var avoidedUntil sync.Map
+
+// isAvoided reports whether the node is only a last resort. The caller holds the client's lock.
+func (n *node) isAvoided(now time.Time) bool {
+	until, isKnown := avoidedUntil.Load(n.address)
+	return !now.After(n.avoidUntil) || isKnown && now.Before(until.(time.Time))
+}
+
 func newNode(config Config, address string) (*node, error) {
 	var dialer rotatingDialer
 	dial := func() (*grpc.ClientConn, error) { return config.dial(address, &dialer) }
@@ -34,7 +45,7 @@ func newNode(config Config, address string) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &node{dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}
+	n := &node{address: address, dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}
 	n.sends.node = n
 	return n, nil
 }

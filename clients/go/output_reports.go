@@ -119,7 +119,7 @@ func (l *lease) finalNote() *pb.Note {
 // never return, and again when it has.
 func (s *session) queueOutput(l *lease) {
 	if note := l.finalNote(); note != nil {
-		s.unsent.push(&report{lease: l, output: note})
+		s.queueReport(&report{lease: l, output: note})
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *session) queueCheckpoints(due []*lease, now time.Duration) {
 		note := l.output.Load().note(pb.OutputKind_OUTPUT_KIND_CHECKPOINT)
 		l.checkpointSize, l.checkpointedAt = int64(note.OmittedBytes)+int64(len(note.Output)), time.Now()
 		s.burstAt = max(s.burstAt, now) + checkpointSpacing
-		s.unsent.push(&report{lease: l, output: note})
+		s.queueReport(&report{lease: l, output: note})
 	}
 }
 

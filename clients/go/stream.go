@@ -23,8 +23,9 @@ var errUnresponsive = errors.New("the node does not respond")
 
 // stream is a worker's connection to one node. The session's lock guards it.
 type stream struct {
-	queued chan *pb.WorkerMessage
-	cancel context.CancelCauseFunc
+	address string
+	queued  chan *pb.WorkerMessage
+	cancel  context.CancelCauseFunc
 	// node and usesExchanges come from the Welcome message.
 	node          uint32
 	usesExchanges bool
@@ -144,7 +145,7 @@ func (s *session) connect(ctx context.Context, address string, dialer *rotatingD
 	if err != nil {
 		return false, err
 	}
-	st := &stream{queued: make(chan *pb.WorkerMessage, maxQueued), cancel: cancel}
+	st := &stream{address: address, queued: make(chan *pb.WorkerMessage, maxQueued), cancel: cancel}
 	// The writer ignores errors, because Recv returns the reason for a failed Send.
 	go func() {
 		for message := range st.queued {
@@ -249,6 +250,7 @@ func (s *session) receive(st *stream, message *pb.ServerMessage) {
 	case *pb.ServerMessage_Fragment:
 		s.onFragment(st, message.Fragment)
 	case *pb.ServerMessage_FragmentReceipt:
+		s.oldestWaited = 0
 		st.onFragmentReceipt(message.FragmentReceipt)
 	case *pb.ServerMessage_Drain:
 		st.closeSend()

@@ -1,6 +1,8 @@
 """A fake DedupService for the scripted nodes. It grants every claim, unless a test has set an error for it."""
 
 from collections import Counter
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 from grpc_status import rpc_status
@@ -17,8 +19,20 @@ class ScriptedClaims(dedup_pb2_grpc.DedupServiceServicer):
         self.counts: Counter[int] = Counter()
         # The response to an execution's start claims.
         self.errors: dict[int, RaftschedError] = {}
+        # The nodes at which calls have arrived.
+        self.nodes: set[int] = set()
         # If set, every call fails with this error as a whole.
         self.outage: RaftschedError | None = None
+
+    def at(self, node: int) -> Any:
+        """Returns the service as one node offers it."""
+
+        async def call(name: str, request: Any, context: Any) -> Any:
+            self.nodes.add(node)
+            return await getattr(self, name)(request, context)
+
+        names = dedup_pb2.DESCRIPTOR.services_by_name["DedupService"].methods_by_name
+        return SimpleNamespace(**{name: partial(call, name) for name in names})
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: Any) -> dedup_pb2.ClaimResponse:
         self._record(request)

@@ -213,3 +213,16 @@ async def test_a_run_succeeds_once_across_a_network_gap(programs: dict[str, list
                     await client.wait_result(job, DEADLINE_S)
                     execution = await client.get_execution((await client.get(job.id)).last_execution_id)
                     assert (execution.attempt, worker.lines) == (1, [f"begin {execution.id}"])
+
+
+@rule("W61")
+async def test_a_start_claim_skips_a_node_that_the_streams_have_dropped(start_cluster: StartCluster) -> None:
+    async with start_cluster(nodes=2) as cluster:
+        working, hung = cluster.nodes
+        hung.deaf = True
+        await cluster.until(lambda: hung.streams > 1)
+        await cluster.heartbeats(3)
+        cluster.lease_only_at(working)
+        for _ in range(4):
+            await cluster.succeed_once(cluster.offer("echo", at_most_once_grace_ms=HOUR_MS))
+        assert cluster.claims.nodes == {working.number}

@@ -49,6 +49,24 @@ async def test_a_write_is_retried_on_all_nodes_with_one_request_id(sdk: list[str
         assert all(request.read.min_index > 40 for request in requests if request not in creates)
 
 
+@rule("C28")
+@pytest.mark.parametrize("with_quorum", [0, 1])
+async def test_a_read_is_stale_only_if_no_node_has_a_quorum(sdk: list[str], with_quorum: int) -> None:
+    stale = []
+
+    async def without_quorum(context: Any) -> None:
+        if "raftsched-prefer-quorum" in dict(context.invocation_metadata()):
+            await refusal(StatusCode.UNAVAILABLE, "NO_QUORUM")(context)
+        stale.append(context)
+
+    async with JobsNode() as first, JobsNode() as second, JobsNode() as third:
+        nodes = first, second, third
+        for node in nodes[with_quorum:]:
+            node.script += [without_quorum] * 50
+        assert await output([*sdk, "list"], [node.address for node in nodes]) == ["1", "2", "5", "6", "7", "8"]
+        assert len(stale) == (0 if with_quorum else 4)
+
+
 @rule("C3")
 @pytest.mark.parametrize(
     ("code", "reason", "field"),

@@ -1,5 +1,6 @@
 """Clients and workers recover from silent connections and changed addresses."""
 
+import math
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from tests.conformance.moving_name import move_name
 from tests.conformance.rules import rule
 from tests.conformance.running import running
-from tests.conformance.worker_cluster import WorkerCluster
+from tests.conformance.worker_cluster import StartCluster, WorkerCluster
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_jobs import JobsNode
 
@@ -42,6 +43,30 @@ async def test_a_silent_connection_is_replaced_within_the_session(worker: list[s
         cluster.gate.touch()
         await cluster.succeed_once(entries)
         assert cluster.sessions == {1}
+
+
+@rule("W60")
+async def test_undeliverable_results_are_given_up_unless_they_start_at_most_once(start_cluster: StartCluster) -> None:
+    async with start_cluster(heartbeat_ms=500) as cluster:
+        [node] = cluster.nodes
+        node.largest_ack_bytes = 1_400
+        cluster.lease_only_at(None)
+        alone, beside_another = cluster.offer("echo", bytes(4_000), count=2)
+        [once] = cluster.offer("echo", bytes(4_000), at_most_once_grace_ms=3_600_000)
+        [long] = cluster.offer("hold", bytes(cluster.gate))
+        for batch in ([once], [alone], [beside_another, long]):
+            cluster.lease_to(cluster.connections[0], batch)
+            await cluster.until(lambda first=batch[0]: first.id in cluster.results())
+        assert not any(heartbeat.is_stalled for heartbeat in node.messages("heartbeat"))
+
+        assert (await cluster.failure_of(beside_another)).snooze
+        await cluster.until(lambda: alone.state == "PENDING")
+        assert node.messages("heartbeat")[-1].is_stalled
+        assert set(cluster.held_tokens or ()) == {once.token, long.token}
+
+        node.largest_ack_bytes = math.inf
+        cluster.gate.touch()
+        await cluster.succeed_once([once, long])
 
 
 @rule("C6")

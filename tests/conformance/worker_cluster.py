@@ -37,8 +37,8 @@ class WorkerCluster(ScriptedCluster):
     def claims(self) -> ScriptedClaims:
         return ScriptedClaims()
 
-    def add_services(self, server: grpc.aio.Server) -> None:
-        dedup_pb2_grpc.add_DedupServiceServicer_to_server(self.claims, server)
+    def add_services(self, server: grpc.aio.Server, node: ScriptedNode) -> None:
+        dedup_pb2_grpc.add_DedupServiceServicer_to_server(self.claims.at(node.number), server)
 
     async def __aexit__(self, *exception: object) -> None:
         """Raises ProtocolViolation if the worker has sent a report that a real node would refuse."""

@@ -222,4 +222,10 @@ def test_keda_owns_the_number_of_workers_down_to_zero() -> None:
 def test_the_guard_keeps_a_majority(members: int, down: set[int], replicas: int, is_refused: bool) -> None:
     refusal = runpy.run_path(str(CHART / "files/guard.py"))["quorum_refusal"]
     voters = set(range(1, members + 1))
-    assert bool(refusal(voters, voters, voters - down, replicas)) == is_refused
+    assert bool(refusal(voters, voters, voters - down, "", replicas)) == is_refused
+
+
+def test_the_guard_refuses_a_restart_beside_a_dead_link() -> None:
+    refusal = runpy.run_path(str(CHART / "files/guard.py"))["quorum_refusal"]
+    assert "The link is down." in refusal({1, 2, 3}, {1, 2, 3}, {1, 2, 3}, "The link is down.", 3)
+    assert not refusal({1, 2, 3}, {1, 2, 3}, {1}, "The link is down.", 3)

@@ -99,7 +99,7 @@ class Node(LocalCore):
         self._ticks = tick_loop.TickLoop(machine=self.machine, submit=self._propose, clock=self, on_result=lambda: None)
         gate = CoreGate(self)
         services = _public_services(gate, self.wall_ms, AlertSettings(), hub=None)
-        self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
+        self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(gate), services=services))
 
     def open(self) -> list[int]:
         """Takes all shards, and returns the sessions of the workers."""

@@ -163,9 +163,9 @@ class _Scenario(LostContact):
 
 
 @contextmanager
-def healthy_cluster(seed: int, directory: Path) -> Iterator[Simulation]:
+def healthy_cluster(seed: int, directory: Path, nodes: int = 3) -> Iterator[Simulation]:
     """Yields a simulation whose nodes are ready, and that has neither clients nor workers."""
-    settings = Settings(workers=0, clients=0, session_ttl_ms=SESSION_TTL_MS, log_keep_entries=None)
+    settings = Settings(nodes, workers=0, clients=0, session_ttl_ms=SESSION_TTL_MS, log_keep_entries=None)
     with quiet_logs(), closing(Simulation(seed, directory, settings)) as simulation:
         for node in simulation.nodes:
             node.start()

@@ -1046,8 +1046,10 @@ type SignalJobRequest struct {
 	// 1–200 characters. A job, or an execution of a recurring job, takes up to 100 signals.
 	Signal string `protobuf:"bytes,4,opt,name=signal,proto3" json:"signal,omitempty"`
 	// Up to 64 KiB.
-	Value         []byte         `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	Encoding      ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	Value    []byte         `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
+	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	// Keeps a late copy of the call from signalling a later run, or the next job of that name. Since 0.7.0.
+	RequestId     *string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1122,6 +1124,13 @@ func (x *SignalJobRequest) GetEncoding() ResultEncoding {
 		return x.Encoding
 	}
 	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
+}
+
+func (x *SignalJobRequest) GetRequestId() string {
+	if x != nil && x.RequestId != nil {
+		return *x.RequestId
+	}
+	return ""
 }
 
 type SignalJobResponse struct {
@@ -1964,14 +1973,17 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tfire_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bfireTime\x125\n" +
 	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x18\n" +
 	"\ahandled\x18\x0e \x01(\bR\ahandled\x126\n" +
-	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\xd8\x01\n" +
+	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\x8b\x02\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameR\x04name\x12!\n" +
 	"\fexecution_id\x18\x03 \x01(\x04R\vexecutionId\x12\x16\n" +
 	"\x06signal\x18\x04 \x01(\tR\x06signal\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x128\n" +
-	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"Z\n" +
+	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12\"\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"\v_request_id\"Z\n" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
@@ -2184,6 +2196,7 @@ func file_raftsched_v1_child_proto_init() {
 	file_raftsched_v1_execution_proto_init()
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_child_proto_msgTypes[2].OneofWrappers = []any{}
+	file_raftsched_v1_child_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -280,6 +280,10 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_HANDLER_PACED HealthProblemKind = 22
 	// A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_ABSENT HealthProblemKind = 30
+	// A worker's heartbeats arrive, but its results do not. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_STALLED HealthProblemKind = 31
+	// The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_LINK HealthProblemKind = 32
 	// Jobs are being retried, or have a dead letter and no success since.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
@@ -309,6 +313,8 @@ var (
 		21: "HEALTH_PROBLEM_KIND_WORKER_PROBED",
 		22: "HEALTH_PROBLEM_KIND_HANDLER_PACED",
 		30: "HEALTH_PROBLEM_KIND_WORKER_ABSENT",
+		31: "HEALTH_PROBLEM_KIND_WORKER_STALLED",
+		32: "HEALTH_PROBLEM_KIND_LINK",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8:  "HEALTH_PROBLEM_KIND_ALERT",
@@ -328,6 +334,8 @@ var (
 		"HEALTH_PROBLEM_KIND_WORKER_PROBED":         21,
 		"HEALTH_PROBLEM_KIND_HANDLER_PACED":         22,
 		"HEALTH_PROBLEM_KIND_WORKER_ABSENT":         30,
+		"HEALTH_PROBLEM_KIND_WORKER_STALLED":        31,
+		"HEALTH_PROBLEM_KIND_LINK":                  32,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
 		"HEALTH_PROBLEM_KIND_ALERT":                 8,
@@ -3157,7 +3165,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\x83\x05\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xc9\x05\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3168,7 +3176,9 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\"HEALTH_PROBLEM_KIND_WORKER_EJECTED\x10\x14\x12%\n" +
 	"!HEALTH_PROBLEM_KIND_WORKER_PROBED\x10\x15\x12%\n" +
 	"!HEALTH_PROBLEM_KIND_HANDLER_PACED\x10\x16\x12%\n" +
-	"!HEALTH_PROBLEM_KIND_WORKER_ABSENT\x10\x1e\x12\x1f\n" +
+	"!HEALTH_PROBLEM_KIND_WORKER_ABSENT\x10\x1e\x12&\n" +
+	"\"HEALTH_PROBLEM_KIND_WORKER_STALLED\x10\x1f\x12\x1c\n" +
+	"\x18HEALTH_PROBLEM_KIND_LINK\x10 \x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +

@@ -2271,7 +2271,10 @@ type Heartbeat struct {
 	HeldTokens []uint64 `protobuf:"fixed64,2,rep,packed,name=held_tokens,json=heldTokens,proto3" json:"held_tokens,omitempty"`
 	// True if the worker is finishing its running handlers and will then send Goodbye. The flag is only shown to
 	// operators.
-	Draining      bool `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
+	Draining bool `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
+	// True while the worker's reports do not get through although its heartbeats do, and for two minutes after it has
+	// given some up. The cluster names the worker in its health, and prefers other workers. Since 0.7.0.
+	IsStalled     bool `protobuf:"varint,4,opt,name=is_stalled,json=isStalled,proto3" json:"is_stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2323,6 +2326,13 @@ func (x *Heartbeat) GetHeldTokens() []uint64 {
 func (x *Heartbeat) GetDraining() bool {
 	if x != nil {
 		return x.Draining
+	}
+	return false
+}
+
+func (x *Heartbeat) GetIsStalled() bool {
+	if x != nil {
+		return x.IsStalled
 	}
 	return false
 }
@@ -3660,12 +3670,14 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"is_granted\x18\x01 \x01(\bR\tisGranted\x12\x1b\n" +
 	"\thad_begun\x18\x02 \x01(\bR\bhadBegun\x12\x19\n" +
 	"\x05value\x18\x03 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"d\n" +
+	"\x06_value\"\x83\x01\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vheld_tokens\x18\x02 \x03(\x06R\n" +
 	"heldTokens\x12\x1a\n" +
-	"\bdraining\x18\x03 \x01(\bR\bdraining\"%\n" +
+	"\bdraining\x18\x03 \x01(\bR\bdraining\x12\x1d\n" +
+	"\n" +
+	"is_stalled\x18\x04 \x01(\bR\tisStalled\"%\n" +
 	"\aRenewed\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\"|\n" +
 	"\x03Ack\x12\x1a\n" +

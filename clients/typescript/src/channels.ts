@@ -28,6 +28,7 @@ import {
   RaftschedError,
   retryAfterMs,
 } from "./errors.js";
+import { SignalJobRequestSchema } from "./gen/raftsched/v1/child_pb.js";
 import {
   type BulkCreateJobsRequest,
   BulkCreateJobsResponseSchema,
@@ -75,6 +76,14 @@ interface Node {
   avoidUntilMs: number;
   /** Whether a timeout has set `avoidUntilMs`. Any response then ends that, since the node does not hang. */
   timedOut?: boolean;
+}
+
+/** For each worker on this thread: the addresses that its streams have found unusable, which all clients avoid. */
+export const unusableNodes = new Map<object, readonly string[]>();
+
+function isAvoided({ address, avoidUntilMs }: Node): boolean {
+  for (const addresses of unusableNodes.values()) if (addresses.includes(address)) return true;
+  return avoidUntilMs > performance.now();
 }
 
 export class Channels {
@@ -159,6 +168,8 @@ export class Channels {
       const token = this.#dialer.token();
       const endMs = Math.min(performance.now() + attemptTimeoutMs, deadlineMs);
       const attempt: Attempt = { method, request: encoded, trace, deadlineMs: endMs, signal, connection };
+      const isFirstRound = attempts <= Math.max(this.#nodes.length, 2);
+      if (method.input.field.read && isFirstRound && this.#hasAlternative(node)) attempt.prefersQuorum = true;
       const response = await (isCreate ? node.sends.create(attempt) : connection.unary(attempt));
       if (!(response instanceof RaftschedError)) {
         if (inDoubt || attempt.lost) this.requestIds.doubts++;
@@ -182,6 +193,12 @@ export class Channels {
       // The token file may hold a replacement for a refused token.
       const isRefusal = response.reason === "UNAUTHENTICATED" || response.reason === "PERMISSION_DENIED";
       if (isRefusal && this.#dialer.token(true) !== token && performance.now() < deadlineMs) continue;
+      // Nodes before 0.7.0 refuse the request id of a signal as an unknown field.
+      if (method.name === "SignalJob" && response.metadata.number === "7" && requestId !== undefined) {
+        const signalling = { ...fromBinary(SignalJobRequestSchema, encoded), requestId: undefined };
+        [encoded, requestId] = [Buffer.from(toBinary(SignalJobRequestSchema, signalling)), undefined];
+        continue;
+      }
       if (!isRetryable(response)) throw response;
       const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
       const isWrite = requestId !== undefined || method.output.typeName === BulkCreateJobsResponseSchema.typeName;
@@ -312,12 +329,17 @@ export class Channels {
     node.connection = undefined;
   }
 
+  /** Whether a retry may reach another node. A single address may be a load balancer's. */
+  #hasAlternative(picked: Node): boolean {
+    return this.#nodes.length === 1 || this.#nodes.some((node) => node !== picked && !isAvoided(node));
+  }
+
   /** Returns the next node in round-robin order that is not being avoided. If all nodes are, it rotates through all. */
   #pick(): Node {
     if (this.#closed) throw new RaftschedError(status.CANCELLED, "CLIENT_CLOSED", "the client is closed");
     for (let left = this.#nodes.length; ; left--) {
       const node = this.#nodes[++this.#cursor % this.#nodes.length] as Node;
-      if (!left || node.avoidUntilMs <= performance.now()) return node;
+      if (!left || !isAvoided(node)) return node;
     }
   }
 }

@@ -20,6 +20,11 @@ export interface Attempt {
   /** By `performance.now()`. */
   readonly deadlineMs: number;
   readonly signal?: AbortSignal;
+  /**
+   * Has a node without a quorum refuse the read, instead of answering from its stale state. It is set in the first
+   * round of attempts only, so that the read still gets an answer when no node has a quorum.
+   */
+  prefersQuorum?: boolean;
   /** The connection that has carried the request. */
   connection: Connection;
   /** Whether a stream broke while it carried the request, which may have taken effect. */
@@ -70,12 +75,14 @@ export class Connection {
     return true;
   }
 
-  async unary({ method, request, trace, deadlineMs, signal }: Attempt): Promise<Uint8Array | RaftschedError> {
+  async unary(attempt: Attempt): Promise<Uint8Array | RaftschedError> {
+    const { method, request, trace, deadlineMs, signal, prefersQuorum } = attempt;
     if (signal?.aborted || this.#connect() === connectivityState.SHUTDOWN) {
       return networkError(status.UNAVAILABLE, "Channel closed before call started");
     }
     const metadata = this.dialer.metadata();
     for (const [name, value] of Object.entries(trace)) metadata.set(name, value);
+    if (prefersQuorum) metadata.set("raftsched-prefer-quorum", "1");
     const options = { deadline: Date.now() + Math.ceil(deadlineMs - performance.now()) };
     return new Promise((resolve) => {
       const cancel = () => call.cancel();

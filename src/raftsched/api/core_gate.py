@@ -20,6 +20,7 @@ from typing import TypeVar
 from raftsched.api.audit.actions import attach_audit
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import call_digest
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.ports import Core, ResultReader
@@ -30,6 +31,7 @@ from raftsched.model.errors import (
     NodeDiverged,
     NodeDraining,
     NodeNotReady,
+    NoQuorum,
     NotAMember,
     OutcomeUnknown,
     RaftschedError,
@@ -50,6 +52,8 @@ RESPONSE_MARGIN_S = 0.1
 # How long a non-linearizable read waits for a restarted node to catch up. Catching up may take minutes, so the read
 # fails early and the client tries another node.
 MAX_CATCH_UP_WAIT_S = 1.0
+# The header of a read whose client would rather try another node than get a stale answer.
+PREFER_QUORUM_KEY = "raftsched-prefer-quorum"
 # The health states in which a node refuses every call, each with its error. Clients then try another node.
 SERVES_NOTHING: dict[int, type[RaftschedError]] = {
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
@@ -173,9 +177,9 @@ class CoreGate:
 
     def _attach_caller(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
         caller = caller_of(context)
-        trace = trace_of(context)
+        trace, call = trace_of(context), call_digest(context)
         for command in commands:
-            command.trace = trace or command.trace
+            command.trace, command.call = trace or command.trace, call
             attach_audit(command, caller, self._core.store)
 
     async def refusals(
@@ -265,13 +269,15 @@ class CoreGate:
         """Waits until `store.read()` is as fresh as `options` demand, and includes every write that this node has
         confirmed.
 
-        Raises ReadTimeout, NoQuorum, NotAMember, and the errors in SERVES_NOTHING. A non-linearizable read can get
-        NoQuorum only before the node has caught up for the first time.
+        Raises ReadTimeout, NoQuorum, NotAMember, and the errors in SERVES_NOTHING. A non-linearizable read gets
+        NoQuorum only before the node has caught up for the first time, or if its client has another node to try.
         """
         self._refuse_if_unhealthy()
         # A removed node receives no more entries, so its state becomes ever more stale.
         if self._core.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
             raise NotAMember()
+        if self._core.health == cluster_pb2.NODE_HEALTH_NO_QUORUM and _prefers_quorum(context):
+            raise NoQuorum()
         if not self._was_current and not options.linearizable:
             await self._wait_for_catch_up(context)
         await self.wait_for_index(options, context)
@@ -325,6 +331,10 @@ class CoreGate:
     def _refuse_if_unhealthy(self) -> None:
         if refusal := SERVES_NOTHING.get(self._core.health):
             raise refusal()
+
+
+def _prefers_quorum(context: RpcContext) -> bool:
+    return any(key == PREFER_QUORUM_KEY for key, _ in context.invocation_metadata() or ())
 
 
 def remaining_s(context: RpcContext) -> float:

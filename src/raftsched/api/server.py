@@ -154,7 +154,7 @@ class Api:
             enforces=auth.enforce,
             initial_grants=auth.initial_grants,
         )
-        self.interceptor = CallInterceptor(self.guard)
+        self.interceptor = CallInterceptor(self.gate, self.guard)
         servicer = AccessService(self.gate, self.guard, sign_in or sign_in_of(auth))
         access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, servicer)
         self.broadcasts = BroadcastService(self.gate)

@@ -39,6 +39,9 @@ IS_WINDOWS = sys.platform == "win32"
 # The end of a sentence that refuses a feature on Windows.
 NEEDS_POSIX = "cannot run on Windows: use WSL or a container"
 
+# The fields tcpi_ca_state, tcpi_retransmits and tcpi_last_ack_recv of Linux's struct tcp_info.
+_TCP_INFO = struct.Struct("=xBB53xI")
+_TCP_CA_RECOVERY, _STALLED_AFTER_MS = 3, 150
 # Python runs a signal handler only between two instructions, and on Windows a signal does not interrupt a wait. So a
 # thread that must notice Ctrl-C waits at most this long at a time.
 LONGEST_WAIT_S = 0.2 if IS_WINDOWS else 3_600.0
@@ -110,6 +113,19 @@ def detect_lost_peer(connected: socket.socket, after_s: int) -> None:
     ):
         if (option := getattr(socket, name, None)) is not None:
             connected.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+def retransmissions(connected: socket.socket) -> int | None:
+    """Returns None unless TCP waits for the retransmission of lost data, and then how often its timer has expired.
+
+    Only Linux tells. Loss that TCP repairs while acknowledgements keep arriving, as under congestion, does not count.
+    """
+    if sys.platform != "linux":
+        return None
+    state, timeouts, silent_ms = _TCP_INFO.unpack(
+        connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+    )
+    return timeouts if (timeouts or state >= _TCP_CA_RECOVERY) and silent_ms >= _STALLED_AFTER_MS else None
 
 
 def wait_for_socket(descriptor: int, timeout_s: float, to_write: bool) -> bool:

@@ -4,7 +4,7 @@ The core thread builds it, and the API reads it for status, health and metrics. 
 the snapshot.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook, WorkerSlots
@@ -40,6 +40,30 @@ class PeerView:
     snapshot_problem: str = ""
     # The member's disk and its forecast, or None if it has reported none.
     disk: DiskOutlook | None = field(default=None, hash=False)
+    # The members to which this member's link is down or loses packets, by its own view.
+    poor_links: frozenset[int] = frozenset()
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the member does not respond to the node that has made this view."""
+        return not self.connected or self.is_silent
+
+
+def poor_links(peers: Sequence[PeerView]) -> set[tuple[int, int]]:
+    """Returns the pairs of voters, lower id first, whose link is poor by the view of either one."""
+    voters = {peer.node_id for peer in peers if peer.is_voter}
+    reporting = (peer for peer in peers if peer.is_voter and not peer.is_silent)
+    return {(min(one.node_id, to), max(one.node_id, to)) for one in reporting for to in one.poor_links & voters}
+
+
+def link_faults(peers: Sequence[PeerView]) -> dict[tuple[int, int], str]:
+    """Returns a sentence for each poor link. A node that is down explains its links, so those are left out."""
+    down = {peer.node_id for peer in peers if peer.is_down}
+    return {
+        (one, other): f"The link between node {one} and node {other} is down, or loses packets."
+        for one, other in sorted(poor_links(peers))
+        if down.isdisjoint((one, other))
+    }
 
 
 @dataclass(frozen=True, slots=True)

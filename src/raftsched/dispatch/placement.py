@@ -164,6 +164,9 @@ class Placement:
         return {} if first.isdisjoint(kept) else {streams[at]: sizes[at] for at in kept}
 
     def _own_room(self, stream: Stream, free: int) -> Room:
+        if (row := self._machine.sessions.get(stream.session)) is not None and row.is_stalled:
+            # Its results may never arrive, so it counts as all but full, and gets only what no other worker takes.
+            return Room(stream.session, _FULL_LOAD + free, _FULL_LOAD, free)
         slots, occupied = self._slots_of(stream.session, is_pooled=stream.whole is not None)
         slots = max(slots, stream.slots, free)
         # Credit arrives together with results, so it shows a free slot before the state does.
@@ -216,7 +219,7 @@ class Placement:
 
     def _is_absent(self, session: int, now_s: float) -> bool:
         occupancy, row = self._machine.occupancy, self._machine.sessions[session]
-        if row.draining or session in self._machine.ejections:
+        if row.draining or row.is_stalled or session in self._machine.ejections:
             return True
         if 0 <= self._machine.now_ms - occupancy.left_retry_ms.get(session, 0) < _LEFT_RETRY_MS:
             return True

@@ -434,6 +434,7 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
         held_tokens=pack_ids(heartbeat.held_tokens[:]),
         sequence=heartbeat.sequence,
         draining=heartbeat.draining,
+        is_stalled=heartbeat.is_stalled,
     )
     return command_pb2.Command(renew=renew)
 

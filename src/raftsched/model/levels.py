@@ -196,6 +196,8 @@ BATCHED_LATE_TICKS = 7  # A late job fires in a batch under any catch-up setting
 BATCHED_START_DEADLINES = 7  # Ticks past their start deadline are skipped as one range, and executions as one batch.
 NAMED_SCHEDULES = 7  # Named schedules are saved and removed by name, and a resume skips their missed ticks.
 REPORTED_WAITS = 7  # Nodes report whether calls wait for results, so that successes can otherwise share a later round.
+RECORDED_ANSWERS = 7  # A call that has changed nothing is remembered, so that its late copies change nothing either.
+STALLED_WORKERS = 7  # A session records that its worker's reports do not get through.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 
 

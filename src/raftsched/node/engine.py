@@ -37,9 +37,11 @@ from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch, Writes
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.environment import EngineEnvironment
+from raftsched.node.links import LinkWatch
 from raftsched.node.own_ports import own_ports
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import LivePeers, PeerNotes, ReportSchedule
+from raftsched.node.shared_settings import disagreements, shared_settings
 from raftsched.node.status_warnings import warnings_of
 from raftsched.node.timings_loop import TimingsLoop
 from raftsched.node.upgrade import Upgrade
@@ -248,6 +250,8 @@ class Engine:
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=environment.transport.send_report
         )
+        self._links = LinkWatch(self.replica, environment.transport)
+        self._notes.settings[config.node_id] = shared_settings(config)
         self._readiness = Readiness(self.replica, self._log, self.machine)
         self._chores = Chores(self._do_chores)
         # The membership that `_sync_membership` last passed on to the clock, the digest comparison and the reports.
@@ -299,10 +303,11 @@ class Engine:
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
         self._watch_disks(now_s)
+        links_wait_s = self._watch_links(now_s)
         self._reports.send_overdue(now_s)
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
-        waits.append(self._readiness.poll(now_s))
+        waits += self._readiness.poll(now_s), links_wait_s
         self._timings.poll(now_s, is_draining=self._draining)
         self._notes.note_own_load(self.rounds.delay_ms(), now_s, is_overloaded=self.rounds.load.is_overloaded(now_s))
         if self.replica.is_leader:
@@ -331,6 +336,14 @@ class Engine:
             self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve, least_bytes=watch.floor_bytes // 2 or None)
             if disk.free < disk.reserve:
                 self.replica.on_low_disk()
+
+    def _watch_links(self, now_s: float) -> float | None:
+        wait_s = self._links.sample(now_s)
+        if self._notes.note_own_links(self._links.lossy, self.replica.membership.members, now_s):
+            self._reports.report_at_once()
+        if self._notes.has_poor_links() and self._links.may_yield(now_s):
+            self._links.yield_if_poorly_connected(self.view().peers, now_s)
+        return wait_s
 
     def _deferred_timers(self, now_s: float) -> Deferred:
         if self.machine.level < levels.DEFERRED_TIMERS:
@@ -546,6 +559,9 @@ class Engine:
             return b""
         credentials = self.credential_status()
         return report_pb2.NodeReport(
+            poor_links=sorted(self._notes.own_poor_links),
+            settings=self._notes.settings[self._config.node_id],
+            padding=self._notes.padding_for(node_id, self.replica.leader_id, now_s),
             applied_index=self.machine.applied_index,
             state_digest=self.machine.digest,
             worker_credit=min(self._dispatch_capacity, MAX_REPORTED_CREDIT),
@@ -686,7 +702,8 @@ class Engine:
             is_open=is_open,
             members=replica.membership,
         )
-        return own + self.credential_status().warnings
+        settings = {node: one for node, one in self._notes.settings.items() if node in replica.membership.members}
+        return (*own, *self.credential_status().warnings, *disagreements(settings))
 
     @property
     def proposals_pending(self) -> int:

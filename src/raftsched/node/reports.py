@@ -23,6 +23,9 @@ WITHOUT_LEADER_EVERY_S = 0.1
 # A due report waits this long for another message to the same node, and is then sent alone.
 PIGGYBACK_WAIT_S = 0.5
 
+# Makes a report larger than a packet.
+_PADDING = bytes(1_500)
+
 _AT_ONCE_S = float("-inf")
 
 # A peer that has not reported for this long loses its shards to the other nodes.
@@ -149,6 +152,7 @@ class _Note(NamedTuple):
     is_overloaded: bool = False
     worker_slots: report_pb2.WorkerSlots | None = None
     snapshot_problem: str = ""
+    poor_links: frozenset[int] = frozenset()
 
 
 class PeerNotes:
@@ -167,6 +171,8 @@ class PeerNotes:
         # Each member's latest disk forecast, and the latest leader's size budget. The engine adds this node's own.
         self.disks: dict[int, report_pb2.DiskOutlook] = {}
         self.budget = report_pb2.BudgetStatus()
+        # Each member's `shared_settings`, likewise.
+        self.settings: dict[int, str] = {}
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         ports = report.ports if report.HasField("ports") else None
@@ -180,7 +186,9 @@ class PeerNotes:
             report.is_overloaded,
             report.worker_slots,
             report.snapshot_problem,
+            frozenset(report.poor_links),
         )
+        self.settings[node_id] = report.settings
         if report.HasField("disk"):
             self.disks[node_id] = report.disk
         if report.HasField("budget"):
@@ -198,6 +206,34 @@ class PeerNotes:
         self._notes[self._node_id] = own._replace(worker_delay_ms=worker_delay_ms, is_overloaded=is_overloaded)
         if is_overloaded:
             self._overloaded_s = now_s
+
+    def note_own_links(self, lossy: frozenset[int], members: Iterable[int], now_s: float) -> bool:
+        """Records this node's poor links, which also lead to the silent members. Returns whether they have changed."""
+        notes, own = self._notes, self._notes[self._node_id]
+        poor = lossy.union(
+            one for one in members if now_s - notes.get(one, self._never_reported).reported_s > SILENT_AFTER_S
+        )
+        if poor != own.poor_links:
+            notes[self._node_id] = own._replace(poor_links=poor)
+        return poor != own.poor_links
+
+    def padding_for(self, member: int, leader: int | None, now_s: float) -> bytes:
+        """Returns `NodeReport.padding`, which tests whether the link to the member carries large packets.
+
+        Followers send each other nothing large, so a wrong MTU would stay hidden until one of them leads. A failed test
+        blocks its link for a while, so the leader tests its own only when another member has just fallen silent.
+        """
+        if leader != self._node_id:
+            return b"" if leader in (None, member) else _PADDING
+        ages_s = (now_s - note.reported_s for node, note in self._notes.items() if node != member)
+        return _PADDING if any(2 * WITH_LEADER_EVERY_S < age_s <= SILENT_AFTER_S for age_s in ages_s) else b""
+
+    def has_poor_links(self) -> bool:
+        return any(note.poor_links for note in self._notes.values())
+
+    @property
+    def own_poor_links(self) -> frozenset[int]:
+        return self._notes[self._node_id].poor_links
 
     def has_recent_overload(self, now_s: float) -> bool:
         return now_s - self._overloaded_s < OVERLOAD_COOLDOWN_S
@@ -234,6 +270,7 @@ class PeerNotes:
                 ports=own_ports if node_id == self._node_id else note.ports,
                 secret_ids=own_secret_ids if node_id == self._node_id else note.secret_ids,
                 snapshot_problem=replica.snapshot_problem if node_id == self._node_id else note.snapshot_problem,
+                poor_links=note.poor_links,
                 worker_delay_ms=note.worker_delay_ms,
                 is_overloaded=note.is_overloaded and now_s - note.reported_s <= SILENT_AFTER_S,
             )

@@ -97,7 +97,7 @@ class RaftConfig:
     # A snapshot is sent in chunks of this size, and at most `snapshot_window_chunks` of them may be unacknowledged.
     snapshot_chunk_bytes: int = MIB
     snapshot_window_chunks: int = 4
-    # A snapshot transfer that makes no progress for this long is retried.
+    # After this long without progress, the leader probes a snapshot transfer, and repeats what was dropped.
     snapshot_retry_ms: int = 2_000
 
     def __post_init__(self) -> None:

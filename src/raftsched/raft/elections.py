@@ -57,6 +57,10 @@ class Elections:
         # Whether a candidate with a log behind this node's has asked for a vote, since the last election timeout and
         # while no leader is known. This node refuses that vote, so it may be the only node that can win an election.
         self._saw_outdated_candidate = False
+        # The peers to which this node's link loses packets; the engine sets it through `Replica`.
+        self.lossy_peers: Set[int] = frozenset()
+        # Until this monotonic time the node does not campaign, because it has handed the leadership to better nodes.
+        self.abstains_until_s = -math.inf
         # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
         self.leader_contact_s = self._leader_lost_s = -math.inf
 
@@ -70,7 +74,7 @@ class Elections:
         if term == self._consensus.term and self._consensus.leader_id not in (None, peer):
             raise ImpossibleState(f"nodes {self._consensus.leader_id} and {peer} both lead term {term}")
         self.leader_contact_s = self._clock.monotonic()
-        self._roster.is_refused = False
+        self._roster.is_refused, self.abstains_until_s = False, -math.inf
         self._pre_votes.clear()
 
     def on_role_changed(self) -> None:
@@ -84,17 +88,27 @@ class Elections:
         """
         if peer == self._consensus.leader_id:
             self._leader_lost_s = self._clock.monotonic()
-            wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
-            self._consensus.hasten_election(self._leader_lost_s + wait_s)
+            self._hasten()
+
+    def on_connected(self) -> None:
+        """Soon repeats a pre-vote that is in progress, because it could not reach the peer that has connected."""
+        if self._pre_votes:
+            self._hasten()
+
+    def _hasten(self) -> None:
+        wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
+        self._consensus.hasten_election(self._clock.monotonic() + wait_s)
 
     def _has_live_leader(self) -> bool:
         """Whether this node leads, or has had a message from its leader within the minimum election timeout.
 
-        A message from before the connection to the leader broke does not count.
+        A message from before the connection to the leader broke does not count. Nor does any on a link that loses
+        packets, since being heard now and then is not enough to commit entries.
         """
         alive_since_s = self._clock.monotonic() - self._config.election_timeout_min_ms / 1000
         is_recent = self.leader_contact_s > max(alive_since_s, self._leader_lost_s)
-        return self._consensus.is_leader or (self._consensus.leader_id is not None and is_recent)
+        leader = self._consensus.leader_id
+        return self._consensus.is_leader or (leader is not None and is_recent and leader not in self.lossy_peers)
 
     # --- the candidate ------------------------------------------------------------------------------------------------
 
@@ -110,7 +124,7 @@ class Elections:
         self._saw_outdated_candidate = False
         if may_campaign and self._can_lead():
             self._consensus.forget_leader("election timeout")
-            if self._recovery.may_campaign:
+            if self._recovery.may_campaign and self._clock.monotonic() >= self.abstains_until_s:
                 self._begin_pre_vote()
 
     def on_timeout_now(self, peer: int, term: int) -> None:

@@ -73,9 +73,14 @@ class LeadershipTransfer:
         elif request is not None:
             self._wire.post(self.target, request)
 
-    def step_down(self) -> None:
-        """Becomes a follower, with a longer election timeout so that another node campaigns first."""
+    def step_down(self, successor: int | None = None) -> None:
+        """Becomes a follower, with a longer election timeout so that another node campaigns first.
+
+        A successor gets TimeoutNow although it may lack entries. That is safe, since it must still win the votes.
+        """
         if self._consensus.is_leader:
+            if successor is not None:
+                self._wire.post_body(successor, timeout_now={})
             self._consensus.forget_leader("requested")
             self._consensus.restart_election_timer(extra_s=self._timeout_s)
 

@@ -27,6 +27,8 @@ HANDSHAKE_TIMEOUT_S = 5.0
 # A connection is dropped when its data stays unacknowledged for this long. A new connection works as soon as the
 # network does, whereas TCP would back off its retransmissions further and further.
 LOST_AFTER_S = 5
+# Where the system tells, it is dropped as soon as this many retransmissions in a row are due: after 1.4 s on a LAN.
+LOST_AFTER_RETRANSMISSIONS = 3
 # A node's peer port is its client port plus this number, or minus it if the sum would exceed 65535.
 PEER_PORT_DISTANCE = 10_000
 # Stands in for a missing or invalid port. Connecting to it fails.
@@ -138,6 +140,10 @@ class PeerConnection:
     @property
     def unsent_bytes(self) -> int:
         return len(self._unsent)
+
+    def retransmissions(self) -> int | None:
+        """See `system.retransmissions`."""
+        return system.retransmissions(self._socket)
 
     def put(self, message: peer_pb2.PeerMessage) -> None:
         """Buffers a message for the next `send`."""

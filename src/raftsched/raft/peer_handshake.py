@@ -22,8 +22,11 @@ from raftsched.raft.peer_connection import HANDSHAKE_TIMEOUT_S, PeerConnection, 
 
 logger = logging.getLogger(__name__)
 
-FIRST_BACKOFF_S = 0.1
-LONGEST_BACKOFF_S = 1.0
+# The time from one dial to the next grows slowly, so that a short outage is followed by a short wait.
+FIRST_BACKOFF_S, BACKOFF_FACTOR, LONGEST_BACKOFF_S = 0.1, 1.1, 1.0
+# TCP repeats a lost first packet after a second, and later still. So a dial starts over when the next one is due,
+# unless it has waited less than this, or than four times as long as the last successful one.
+_LEAST_CONNECT_S = 0.25
 # The most inbound handshakes in progress. A real node finishes its handshake at once, so the oldest one is the least
 # likely to be a node's, and is dropped at the limit.
 MAX_PENDING_HANDSHAKES = 64
@@ -39,7 +42,7 @@ class PeerDialer:
     one for each redial could fail while the process is out of threads.
 
     The core thread calls `dial` and `stop`, which touch only `_dial_delays` and `_is_stopped`. The dialer's thread owns
-    `_logged_problem`.
+    `_logged_problem`, and `_connect_s`, which is how long TCP's last successful handshake took.
     """
 
     def __init__(
@@ -58,6 +61,7 @@ class PeerDialer:
         self._auth_methods = auth_methods
         self._on_response = on_response
         self._logged_problem = ""
+        self._connect_s = _LEAST_CONNECT_S
         self._is_stopped = threading.Event()
         # One item for each call of `dial`: the seconds to wait before the first attempt. None stops the thread.
         self._dial_delays: queue.SimpleQueue[float | None] = queue.SimpleQueue()
@@ -75,16 +79,17 @@ class PeerDialer:
         while (wait_s := self._dial_delays.get()) is not None:
             backoff_s = FIRST_BACKOFF_S
             while not self._is_stopped.wait(wait_s):
+                next_s = time.monotonic() + backoff_s
                 try:
-                    if self._try_once():
+                    if self._try_once(max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s)):
                         break
                 except _DIAL_ERRORS as error:
                     self._log_problem(str(error))
-                wait_s, backoff_s = backoff_s, min(2 * backoff_s, LONGEST_BACKOFF_S)
+                wait_s, backoff_s = next_s - time.monotonic(), min(BACKOFF_FACTOR * backoff_s, LONGEST_BACKOFF_S)
 
-    def _try_once(self) -> bool:
+    def _try_once(self, connect_within_s: float) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
-        connection, response = self._handshake()
+        connection, response = self._handshake(connect_within_s)
         is_welcome = response.HasField("welcome")
         if is_welcome:
             self._logged_problem = ""
@@ -94,14 +99,16 @@ class PeerDialer:
         self._on_response(connection, response)
         return is_welcome
 
-    def _handshake(self) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
+    def _handshake(self, connect_within_s: float) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
         """Connects and sends Hello with each authentication method in order, until the peer responds.
 
         Returns the connection and the response. Raises one of `_DIAL_ERRORS`.
         """
         problems = []
         for auth in self._auth_methods():
-            connected = connect(self._address)
+            began_s = time.monotonic()
+            connected = connect(self._address, min(connect_within_s, HANDSHAKE_TIMEOUT_S))
+            self._connect_s = time.monotonic() - began_s
             try:
                 connected.sendall(auth.preamble)
                 if auth.tls is not None:
@@ -222,12 +229,13 @@ class PeerListener:
         raise ConnectionError("the peer has none of this node's cluster secrets")
 
 
-def connect(address: tuple[str, int]) -> socket.socket:
+def connect(address: tuple[str, int], within_s: float = HANDSHAKE_TIMEOUT_S) -> socket.socket:
     """Connects without keeping a node on this machine from listening on the connection's source port.
 
     The kernel may choose the port of a node that is down, even of the one that is being dialed.
     """
-    connected = socket.create_connection(address, HANDSHAKE_TIMEOUT_S)
+    connected = socket.create_connection(address, within_s)
+    connected.settimeout(HANDSHAKE_TIMEOUT_S)
     connected.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     return connected
 

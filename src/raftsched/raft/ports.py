@@ -3,7 +3,7 @@
 A real node and the simulator supply different implementations.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeVar
@@ -190,6 +190,10 @@ class PeerTransport(Transport):  # type: ignore[misc]
     def has_capacity(self, node: Node) -> bool:  # noqa: ARG002
         """Whether the connection can take messages that may wait, such as forwarded commands. False while congested."""
         return True
+
+    def check_stalls(self) -> Set[int]:
+        """Returns the peers to which TCP waits for a retransmission. Replaces a connection that has waited too long."""
+        return frozenset()
 
     def send_report(self, peer: int) -> bool:
         """Queues a message that carries only the report from `report_for`. Returns the result of `send`."""

@@ -245,6 +245,15 @@ class Replica:
         """Gives up leadership at once, and leaves the next election to the others."""
         self._leadership_transfer.step_down()
 
+    def yield_to(self, successor: int) -> None:
+        """Steps down, asks `successor` to campaign, and leaves the next few elections to the others."""
+        self._leadership_transfer.step_down(successor)
+        self._elections.abstains_until_s = self._clock.monotonic() + 3 * self._config.election_timeout_max_ms / 1000
+
+    def set_lossy_peers(self, peers: frozenset[int]) -> None:
+        """Names the peers whose links lose packets. If the leader is one, this node votes for other candidates."""
+        self._elections.lossy_peers = peers
+
     @property
     def may_lead(self) -> bool:
         """Whether this node may campaign. The engine clears it while the node's clock is not trusted."""
@@ -336,6 +345,16 @@ class Replica:
     def snapshot_problem(self) -> str:
         """Why this node cannot send or receive a snapshot, as a phrase that follows its name; "" if it can."""
         return self._snapshots.problem
+
+    @property
+    def snapshot_advanced_s(self) -> float:
+        """The monotonic time at which a snapshot that this node is sending last advanced, or minus infinity."""
+        return self._snapshots.sender.advanced_s
+
+    @property
+    def unable_followers(self) -> set[int]:
+        """On the leader: the followers that cannot acknowledge entries, because they lack its state."""
+        return {peer for peer, progress in self._progress.items() if not progress.can_acknowledge}
 
     @property
     def first_log_index(self) -> int:
@@ -650,6 +669,7 @@ class Replica:
         self._wire.connected |= {node.number}
         self._snapshots.sender.stop(node.number)
         self._replication.forget_in_flight(node.number)
+        self._elections.on_connected()
 
     def _on_disconnected(self, node: PeerNode) -> None:
         self._wire.connected -= {node.number}

@@ -25,8 +25,8 @@ logger = logging.getLogger(__name__)
 _KEEP_STOPPED_S = 30.0
 # The delays before the next transfer, after the state could not be read, and after the follower had no room.
 _AFTER_FAILURE_S, _AFTER_NO_ROOM_S = 60.0, 5.0
-# The longest wait for an acknowledgement before the unacknowledged chunks are repeated.
-_LONGEST_TIMEOUT_S = 30.0
+# A *probe* is an empty chunk with this offset. The follower refuses it, and so tells how much it has received.
+_PROBE_OFFSET = 1 << 62
 # A transfer is abandoned if it has not advanced for this long, since it blocks log compaction. The limit is generous,
 # because syncing a large snapshot takes a while.
 _STALLED_AFTER_S = 600.0
@@ -37,7 +37,7 @@ class Transfer:
     """The transfer of one snapshot to one follower. Only background work touches `chunks`.
 
     Invariant: `window` holds the chunks that were read and not acknowledged, at most `snapshot_window_chunks`. The last
-    chunk stays even then, since repeating it makes the follower repeat a lost report of the installation.
+    chunk stays even then, since a probe of it makes the follower repeat a lost report of the installation.
     """
 
     # Identifies the transfer in chunks and replies.
@@ -55,8 +55,9 @@ class Transfer:
     sent: int = 0
     received: int = 0
     is_reading: bool = False
-    # How often the window was repeated. Each time lengthens the timeout, so that repeats cannot congest a slow link.
-    repeats: int = 0
+    # Whether a probe has been sent since the transfer last advanced. A probe arrives after all earlier chunks. So if
+    # its reply shows no progress, the follower has dropped those chunks, and they are not merely on a slow link.
+    is_probing: bool = False
 
     def drop_acknowledged(self) -> None:
         while self.window and _end(self.window[0]) <= self.received and not is_last(self.window[0]):
@@ -99,6 +100,10 @@ class SnapshotSender:
         return bool(self._wanted)
 
     @property
+    def advanced_s(self) -> float:
+        return max((one.advanced_s for one in self._transfers.values()), default=-math.inf)
+
+    @property
     def problem(self) -> str:
         return next((failure for node, failure in self._failures.items() if node in self._wanted), "")
 
@@ -108,8 +113,12 @@ class SnapshotSender:
         if transfer and release and transfer.is_single_pass != _takes_single_pass(release):
             self._end_transfer(node)
 
-    def stop(self, node: int) -> None:
+    def pause(self, node: int) -> None:
         self._wanted.pop(node, None)
+
+    def stop(self, node: int) -> None:
+        """Like `pause`, but the chunks in flight are lost."""
+        self.pause(node)
         if transfer := self._transfers.get(node):
             transfer.sent = 0
 
@@ -173,8 +182,10 @@ class SnapshotSender:
             # The follower has lost its partial file, for example in a restart.
             self._end_transfer(node)
         elif reply.received > transfer.received:
-            transfer.received, transfer.advanced_s = reply.received, now_s
+            transfer.received, transfer.advanced_s, transfer.is_probing = reply.received, now_s, False
             transfer.drop_acknowledged()
+        elif reply.rewind and transfer.is_probing:
+            transfer.sent, transfer.is_probing = transfer.received, False
         return None
 
     def _begin(self, node: int, *, is_single_pass: bool) -> None:
@@ -198,9 +209,9 @@ class SnapshotSender:
         self._background.submit(transfer.chunks.close, _log_closing_error)
 
     def _send_window(self, node: int, transfer: Transfer) -> None:
-        timeout_s = min((transfer.repeats + 1) * self._config.snapshot_retry_ms / 1000, _LONGEST_TIMEOUT_S)
-        if transfer.sent and self._now_s - max(transfer.sent_s, transfer.advanced_s) >= timeout_s:
-            transfer.sent, transfer.repeats = 0, transfer.repeats + 1
+        waited_s = self._now_s - max(transfer.sent_s, transfer.advanced_s)
+        if transfer.sent and transfer.window and waited_s >= self._config.snapshot_retry_ms / 1000:
+            transfer.is_probing, transfer.sent_s = self._send(node, _probe(transfer.window[0])), self._now_s
         for chunk in transfer.window:
             if chunk.offset >= transfer.sent:
                 if not self._send(node, chunk):
@@ -230,6 +241,13 @@ class SnapshotSender:
 
 def _takes_single_pass(release: Release | None) -> bool:
     return release is not None and release.highest >= levels.SINGLE_PASS_SNAPSHOTS
+
+
+def _probe(chunk: SnapshotChunk) -> SnapshotChunk:
+    probe = SnapshotChunk()
+    probe.CopyFrom(chunk)
+    probe.offset, probe.data = _PROBE_OFFSET, b""
+    return probe
 
 
 def _end(chunk: SnapshotChunk) -> int:

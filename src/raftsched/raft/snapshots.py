@@ -127,7 +127,7 @@ class Snapshots:
             # A transfer blocks log compaction, so that of a silent peer is stopped until the peer responds again.
             for peer, progress in self._replication.progress.items():
                 if now_s - progress.responded_s > SILENT_AFTER_S:
-                    self.sender.stop(peer)
+                    self.sender.pause(peer)
         self.sender.poll(now_s, self._log.base_index)
 
     def _send_chunk(self, peer: int, chunk: peer_pb2.SnapshotChunk) -> bool:

@@ -20,7 +20,7 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
-from raftsched.raft.peer_connection import PeerConnection, peer_address, split_address
+from raftsched.raft.peer_connection import LOST_AFTER_RETRANSMISSIONS, PeerConnection, peer_address, split_address
 from raftsched.raft.peer_handshake import FIRST_BACKOFF_S, PeerDialer, PeerListener
 from raftsched.raft.ports import PeerNode, PeerTransport
 
@@ -232,6 +232,15 @@ class TcpPeers(PeerTransport):
     def has_capacity(self, node: PeerNode) -> bool:
         outbound = self._outbound.get(node.number)
         return outbound is None or outbound.connection is None or outbound.connection.unsent_bytes < CONGESTED_BYTES
+
+    def check_stalls(self) -> set[int]:
+        stalled = set()
+        for outbound in self._outbound.values():
+            if outbound.connection is not None and (timeouts := outbound.connection.retransmissions()) is not None:
+                stalled.add(outbound.to)
+                if timeouts >= LOST_AFTER_RETRANSMISSIONS:
+                    self._reconnect(outbound, "its data is not acknowledged")
+        return stalled
 
     def flush(self) -> None:
         while self._unflushed:

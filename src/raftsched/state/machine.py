@@ -62,7 +62,7 @@ from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.occurrences import deferral
-from raftsched.state.rules.requests import pinned_names, request_ids
+from raftsched.state.rules.requests import answers, pinned_names, request_ids
 from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.store import keys, rows
 from raftsched.store.due import reading
@@ -307,6 +307,8 @@ class Machine:
                 apply = partial(own_leases.apply_for_session, command.session, apply)
             if command.HasField("naming"):
                 apply = partial(pinned_names.apply_named, command, apply)
+            if command.call:
+                apply = partial(answers.apply_unless_answered, command.call, apply)
             if command.HasField("once"):
                 result = request_ids.apply_once(command.once, apply, context, getattr(command, name))
             else:

@@ -54,6 +54,8 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_WORKER_PROBED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_HANDLER_PACED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_WORKER_ABSENT: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_WORKER_STALLED: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_LINK: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
@@ -128,6 +130,8 @@ HEALTH_PROBLEM_KIND_WORKER_EJECTED: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_PROBED: HealthProblemKind
 HEALTH_PROBLEM_KIND_HANDLER_PACED: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_ABSENT: HealthProblemKind
+HEALTH_PROBLEM_KIND_WORKER_STALLED: HealthProblemKind
+HEALTH_PROBLEM_KIND_LINK: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind

@@ -98,6 +98,7 @@ COMMENTS = {
     'raftsched.v1.Heartbeat': "Renews the session, and lists the fencing tokens of the worker's leases. If a lease is not listed although it was granted more than the node's grant timeout ago, the node assumes that it never arrived. Its executions are then leased again.",
     'raftsched.v1.Heartbeat.sequence': 'Ascending over all streams of the session.',
     'raftsched.v1.Heartbeat.draining': 'True if the worker is finishing its running handlers and will then send Goodbye. The flag is only shown to operators.',
+    'raftsched.v1.Heartbeat.is_stalled': "True while the worker's reports do not get through although its heartbeats do, and for two minutes after it has given some up. The cluster names the worker in its health, and prefers other workers. Since 0.7.0.",
     'raftsched.v1.Renewed': 'A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with this sequence.',
     'raftsched.v1.Ack.sequence': 'The node responds with a Confirm that has this sequence. It must ascend on a stream; Ack and Fail share one counter.',
     'raftsched.v1.Ack.notes': 'Output and progress, which are stored before the executions finish. An Ack without leases carries the notes of handlers that are still running, or were stopped.',

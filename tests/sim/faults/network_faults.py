@@ -13,7 +13,7 @@ Later = Callable[[tuple[float, float], Callable[[], None]], None]
 
 
 class NetworkFaults:
-    """Injects partitions, resets, latency and stalls into the simulated network."""
+    """Injects partitions, resets, packet loss, latency and stalls into the simulated network."""
 
     def __init__(
         self,
@@ -35,6 +35,7 @@ class NetworkFaults:
         self._network.heal()
         self._network.allow_all()
         self._network.speed_up()
+        self._network.deliver_all_packets()
         while self._stalled:
             self._stalled.pop().unstall()
 
@@ -107,6 +108,18 @@ class NetworkFaults:
         a, b = self._rng.sample(self._nodes, 2)
         self._network.refuse(a.number, b.number)
         self._later((1.0, 30.0), self._network.allow_all)
+        return True
+
+    def lose_packets(self) -> bool:
+        node = self._leader() or self._rng.choice(self._nodes)
+        directions = self._between({node.number}, set(self._everyone))
+        self._network.loss |= dict.fromkeys(directions, self._rng.choice((0.05, 0.3, 0.6, 1.0)))
+        self._later((1.0, 20.0), self._network.deliver_all_packets)
+        return True
+
+    def drop_large_packets(self) -> bool:
+        self._network.drops_large.update(self._between({self._rng.choice(self._everyone)}, set(self._everyone)))
+        self._later((1.0, 20.0), self._network.deliver_all_packets)
         return True
 
     def slow_link(self) -> bool:

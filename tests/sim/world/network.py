@@ -13,6 +13,11 @@ GIVE_UP_US = (2 * SECOND_US, 15 * SECOND_US)
 # How long an end takes to notice that its connection is broken.
 NOTICE_US = (100, 20 * MILLISECOND_US)
 
+# TCP's first retransmission timeout, which doubles each time, and the number of timeouts that break a connection.
+RETRANSMIT_US, MOST_RETRANSMISSIONS = 200 * MILLISECOND_US, 6
+# The largest message that fits into a packet.
+PACKET_BYTES = 1_400
+
 _END = object()
 
 
@@ -32,6 +37,8 @@ class Connection:
         # For each party: the arrival time of the newest message to it, and the stalled messages.
         self._latest_us = {a: 0, b: 0}
         self._stalled: dict[int, deque[Any]] = {a: deque(), b: deque()}
+        # For each party whose first stalled message is a lost packet: how often that has been retransmitted.
+        self.retransmissions: dict[int, int] = {}
 
     def listen(self, party: int, on_message: Callable[[Any], None], on_lost: Callable[[], None]) -> None:
         self._on_message[party] = on_message
@@ -94,16 +101,33 @@ class Connection:
     def release(self, source: int, to: int) -> None:
         """Delivers the stalled messages of one direction, if that direction is open again."""
         stalled = self._stalled[to]
-        while stalled and not self._is_blocked(source, to) and not self.is_broken:
-            self._hand_over(to, stalled.popleft())
+        while stalled and not (self._is_blocked(source, to) or self.is_broken or to in self.retransmissions):
+            if self._network.loses(source, to, stalled[0]):
+                self._retransmit_later(source, to, 0)
+            else:
+                self._hand_over(to, stalled.popleft())
+
+    def _retransmit_later(self, source: int, to: int, count: int) -> None:
+        def retransmit() -> None:
+            if self.is_broken:
+                return
+            if count + 1 == MOST_RETRANSMISSIONS:
+                self.break_off()
+            elif self._is_blocked(source, to) or self._network.loses(source, to, self._stalled[to][0]):
+                self._retransmit_later(source, to, count + 1)
+            else:
+                del self.retransmissions[to]
+                self._hand_over(to, self._stalled[to].popleft())
+                self.release(source, to)
+
+        self.retransmissions[to] = count
+        self._network.timeline.after(RETRANSMIT_US << count, retransmit)
 
     def _arrive(self, source: int, to: int, message: Any) -> None:
-        if self.is_broken:
-            return
-        if self._is_blocked(source, to) or self._stalled[to]:
+        if not self.is_broken:
             self._stalled[to].append(message)
-        else:
-            self._hand_over(to, message)
+            if len(self._stalled[to]) == 1:
+                self.release(source, to)
 
     def _hand_over(self, to: int, message: Any) -> None:
         if message is _END:
@@ -125,6 +149,9 @@ class Network:
         self.cuts: set[tuple[int, int]] = set()
         # The (from, to) pairs for which connections are refused, as by a firewall in front of a port.
         self.refused: set[tuple[int, int]] = set()
+        # The share of packets that each of these directions loses, and the directions that lose all full packets.
+        self.loss: dict[tuple[int, int], float] = {}
+        self.drops_large: set[tuple[int, int]] = set()
         self.latency_us = FAST_US
         self._slow: dict[tuple[int, int], tuple[int, int]] = {}
         # The open connections, oldest first.
@@ -136,7 +163,18 @@ class Network:
 
     def can_reach(self, a: int, b: int) -> bool:
         """Whether a connection from `a` to `b` can be made: that needs both directions."""
-        return (a, b) not in self.cuts and (b, a) not in self.cuts and (a, b) not in self.refused
+        is_open = (a, b) not in self.cuts and (b, a) not in self.cuts and (a, b) not in self.refused
+        return is_open and not (self.loses(a, b, b"") or self.loses(b, a, b""))
+
+    def loses(self, source: int, to: int, message: object) -> bool:
+        """Whether one transmission of the message is lost."""
+        if (source, to) in self.drops_large and isinstance(message, bytes) and len(message) > PACKET_BYTES:
+            return True
+        return (source, to) in self.loss and self.rng.random() < self.loss[source, to]
+
+    def deliver_all_packets(self) -> None:
+        self.loss.clear()
+        self.drops_large.clear()
 
     def open(self, a: int, b: int) -> Connection:
         connection = Connection(self, a, b)

@@ -14,6 +14,7 @@ from raftsched.api.access.guard import Guard
 from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.bulk.service import BulkService
+from raftsched.api.calls.answers import answer_once, may_undo
 from raftsched.api.calls.grpc_types import END_OF_STREAM
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.children.service import ChildService
@@ -212,7 +213,7 @@ class SimNode:
         self._core.open(engine)
         self.core = self._core
         self._witness.node_started(self.number, term=engine.log.term, applied_index=engine.machine.applied_index)
-        gate = CoreGate(self.core)
+        gate = self._gate = CoreGate(self.core)
         self._jobs, self._executions = JobService(gate, self.core.wall_ms), ExecutionService(gate)
         self._queues = QueueService(gate, self.core.wall_ms)
         self._explain = ExplainService(gate, self.core.wall_ms)
@@ -511,13 +512,19 @@ class SimNode:
         async def run() -> None:
             try:
                 check_on_arrival(request)
-                found = CallResult(response=await calls[method](request, context))
+                found = CallResult(response=await self._intercept(calls[method], request, context))
             except RaftschedError as error:
                 found = CallResult(error=error)
             if self._calls.pop(key, None) is not None:
                 respond(found)
 
         self.loop.create_task(run())
+
+    def _intercept(self, call: Callable[..., Awaitable[Any]], request: Message, context: Any) -> Awaitable[Any]:
+        """Adds what `CallInterceptor` does to replicated state."""
+        service, *_ = request.DESCRIPTOR.file.services_by_name.values()
+        method = f"/{service.full_name}/{request.DESCRIPTOR.name.removesuffix('Request')}"
+        return answer_once(self._gate, method, call, request, context) if may_undo(method) else call(request, context)
 
     async def _create(self, request: job_pb2.CreateJobRequest, context: CallContext) -> job_pb2.CreateJobResponse:
         if goes_in_bulk(request):

@@ -5,12 +5,14 @@ from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
+from raftsched.raft import peer_handshake
+from raftsched.raft.peer_connection import LOST_AFTER_RETRANSMISSIONS
 from raftsched.raft.ports import PeerNode, PeerTransport
 from tests.sim.world.network import Connection, Network
-from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
+from tests.sim.world.timeline import SECOND_US
 
-FIRST_BACKOFF_US = 100 * MILLISECOND_US
-LONGEST_BACKOFF_US = SECOND_US
+FIRST_BACKOFF_US = round(peer_handshake.FIRST_BACKOFF_S * SECOND_US)
+LONGEST_BACKOFF_US = round(peer_handshake.LONGEST_BACKOFF_S * SECOND_US)
 
 
 class SimPeers(PeerTransport):
@@ -108,7 +110,7 @@ class SimPeers(PeerTransport):
                 self._deliver(partial(self._up, number))
                 return
             self._network.forget(connection)
-        self._try_later(number, min(2 * backoff_us, LONGEST_BACKOFF_US), backoff_us)
+        self._try_later(number, min(round(peer_handshake.BACKOFF_FACTOR * backoff_us), LONGEST_BACKOFF_US), backoff_us)
 
     def _lost(self, number: int, connection: Connection) -> None:
         if self._is_dead or self._out.get(number) is not connection:
@@ -167,6 +169,13 @@ class SimPeers(PeerTransport):
         self.on_sent(self.node_id, node.number, message)
         self._send_buffer.append((node.number, message.SerializeToString()))
         return True
+
+    def check_stalls(self) -> set[int]:
+        stalled = {number for number, one in self._out.items() if number in one.retransmissions}
+        for number in sorted(stalled):
+            if (connection := self._out[number]).retransmissions[number] >= LOST_AFTER_RETRANSMISSIONS:
+                connection.break_off()
+        return stalled
 
     def flush(self) -> None:
         batch, self._send_buffer = self._send_buffer, []

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import copy
 import itertools
+import math
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Self
@@ -98,6 +99,8 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         self.leaving = False
         # If set, the node grants no leases by itself.
         self.idle = False
+        # The node ignores each Ack above this size, as if a link with a wrong MTU had dropped it.
+        self.largest_ack_bytes = math.inf
         # If cleared, the node acknowledges no heartbeats.
         self.renewing = True
         # The delay before the node acknowledges a heartbeat.
@@ -111,7 +114,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
     async def start(self) -> None:
         self._server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
         worker_pb2_grpc.add_WorkerServiceServicer_to_server(self, self._server)
-        self.cluster.add_services(self._server)
+        self.cluster.add_services(self._server, self)
         self.port = self._server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self._server.start()
 
@@ -176,7 +179,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
                 await context.abort_with_status(rpc_status.to_status(status_of(self.cluster.hello_error)))
             if kind == "hello" and message.hello.cluster_id not in ("", self.cluster.cluster_id):
                 await context.abort_with_status(rpc_status.to_status(status_of(WrongCluster())))
-            if not self.deaf:
+            if not self.deaf and message.ack.ByteSize() <= self.largest_ack_bytes:
                 self.cluster.handle(connection, kind, getattr(message, kind))
             self.cluster.changed()
 
@@ -230,7 +233,7 @@ class ScriptedCluster:
         for node in self.nodes:
             await node.stop()
 
-    def add_services(self, server: grpc.aio.Server) -> None:
+    def add_services(self, server: grpc.aio.Server, node: ScriptedNode) -> None:
         """A subclass may add further services to a node that is starting."""
 
     @property

@@ -1,5 +1,6 @@
 """A node recovers from a crash at every step of append, truncation, compaction, commit and snapshot installation."""
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -231,8 +232,37 @@ def test_a_snapshot_transfer_resumes_after_a_lost_chunk(tmp_path: Path) -> None:
     for _ in range(3):
         leader.accept(3, 1)
         leader.tick(after_s=1)
-    (again,) = leader.transport.take(to=2, body="snapshot_chunk")[:1]
-    assert again.snapshot_chunk.offset == 1_000
+    # The chunks may still be on a slow link, so only the reply to a probe shows that they were dropped.
+    (probe,) = leader.transport.take(to=2, body="snapshot_chunk")
+    assert not probe.snapshot_chunk.data
+    follower.replica.receive(2, probe)
+    follower.tick()
+    leader.receive(2, snapshot_reply=follower.transport.take(body="snapshot_reply")[-1].snapshot_reply)
+    leader.tick()
+    assert leader.transport.take(to=2, body="snapshot_chunk")[0].snapshot_chunk.offset == 1_000
+    leader.close()
+    follower.close()
+
+
+def test_a_chunk_on_a_slow_link_is_sent_once(tmp_path: Path) -> None:
+    leader, follower = leader_with_state(tmp_path / "leader"), Solo(tmp_path / "follower")
+    leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
+    leader.tick()
+    link, offsets = deque(leader.transport.take(to=2, body="snapshot_chunk")), []
+    while link:
+        if (chunk := link[0].snapshot_chunk).data:
+            offsets.append(chunk.offset)
+            for _ in range(8):
+                leader.accept(3, 1)
+                leader.tick(after_s=1)
+        follower.replica.receive(2, link.popleft())
+        follower.tick()
+        for reply in follower.transport.take(body="snapshot_reply"):
+            leader.receive(2, snapshot_reply=reply.snapshot_reply)
+        leader.tick()
+        link += leader.transport.take(to=2, body="snapshot_chunk")
+    assert offsets == sorted(set(offsets))
+    assert follower.machine.applied_index == leader.machine.applied_index
     leader.close()
     follower.close()
 

@@ -20,6 +20,10 @@ const RETRY_PAUSE_MS = 100;
 const CONFIRM_WAIT_MS = 1_000;
 /** An outcome should reach the cluster at least this long before its run timeout ends. */
 const DEADLINE_MARGIN_MS = 250;
+/** The oldest report counts as stalled after this long without progress. */
+const STALLED_AFTER_MS = 30_000;
+/** After it has given up reports, the worker says so for this long, because its next large report will stall too. */
+const STALLED_SHOWN_MS = 120_000;
 
 interface Sent {
   reports: Report[];
@@ -41,6 +45,11 @@ class ReportQueue {
       this.deadlineMs = Math.min(this.deadlineMs, batch.receivedMs + Number(runTimeoutMs));
     this.bytes += sizeOf(report);
     this.reports.push(report);
+  }
+
+  keepOnly(isKept: (report: Report) => boolean): void {
+    [this.bytes, this.deadlineMs] = [0, Infinity];
+    for (const report of this.reports.splice(0).filter(isKept)) this.push(report);
   }
 
   /** Removes the reports for one exchange: successes and notes for its Ack, and failures for its Fail. */
@@ -67,6 +76,11 @@ export class AckBuffer {
   #pausedUntilMs = 0;
   /** The reports that were sent more than once. */
   readonly #repeated = new WeakSet<Report>();
+  /** The reports that were unconfirmed at the last renewal, oldest first, each with the time when one first saw it. */
+  #seenMs = new Map<Report, number>();
+  /** How long the oldest of them has made no progress. */
+  #waitedMs = 0;
+  #gaveUpMs = -Infinity;
 
   constructor(private readonly onOutcomeConfirmed: (lease: Lease) => void) {}
 
@@ -78,8 +92,36 @@ export class AckBuffer {
     return this.#unsent.bytes + this.#resends.bytes >= FULL_BYTES;
   }
 
+  /** The value of `Heartbeat.is_stalled`. */
+  get isStalled(): boolean {
+    return this.#waitedMs >= STALLED_AFTER_MS || nowMs() < this.#gaveUpMs + STALLED_SHOWN_MS;
+  }
+
+  /**
+   * Removes and returns the stalled reports, except those that are needed. `elapsedMs` is the time for which the
+   * cluster has been in contact since the previous call.
+   */
+  takeStalled(elapsedMs: number, isNeeded: (report: Report) => boolean): Report[] {
+    const [now, [oldest]] = [nowMs(), this.#seenMs.keys()];
+    const all = [...this.#unconfirmed.values(), this.#resends, this.#unsent].flatMap(({ reports }) => reports);
+    const seen = all.map((report) => [report, this.#seenMs.get(report) ?? now] as const);
+    this.#seenMs = new Map(seen.sort(([, one], [, other]) => one - other));
+    this.#waitedMs = oldest && this.#seenMs.has(oldest) ? this.#waitedMs + elapsedMs : 0;
+    if (this.#waitedMs < STALLED_AFTER_MS) return [];
+    const lost = seen.filter(([report, sinceMs]) => sinceMs <= now - STALLED_AFTER_MS && !isNeeded(report));
+    if (!lost.length) return [];
+    this.#gaveUpMs = now;
+    for (const [report] of lost) this.#seenMs.delete(report);
+    this.#waitedMs = this.#seenMs.has(oldest as Report) ? this.#waitedMs : 0;
+    const isKept = (report: Report) => this.#seenMs.has(report);
+    for (const sent of this.#unconfirmed.values()) sent.reports = sent.reports.filter(isKept);
+    for (const queue of [this.#resends, this.#unsent]) queue.keepOnly(isKept);
+    return lost.map(([report]) => report);
+  }
+
   /** Call it when the node has sent a receipt for a fragment, and so is still working on a message. */
   restartTimeouts(stream: Stream): void {
+    this.#waitedMs = 0;
     for (const sent of this.#sentOver(stream)) sent.sentMs = nowMs();
   }
 
@@ -139,6 +181,7 @@ export class AckBuffer {
   /** Returns how many results the cluster has rejected. A repeated one does not count: its first copy may be stored. */
   onConfirm({ sequence, retry, staleExecutionIds }: Confirm): number {
     if (retry) {
+      this.#waitedMs = 0;
       this.#requeue(sequence);
       this.#pausedUntilMs = nowMs() + RETRY_PAUSE_MS;
     }

@@ -16,7 +16,7 @@ export class Heartbeats {
   #renewalMs = 0;
   #nextProbeMs = 0;
 
-  constructor(private readonly content: () => { heldTokens: bigint[]; draining: boolean }) {}
+  constructor(private readonly content: () => { heldTokens: bigint[]; draining: boolean; isStalled: boolean }) {}
 
   get hasSentAny(): boolean {
     return this.#last.sequence > 0n;

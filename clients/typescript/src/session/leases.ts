@@ -212,6 +212,25 @@ export class Leases {
     return overdue.some(({ ended }) => ended);
   }
 
+  /** Gives up the reports that do not get through although heartbeats do (rule W60). Call it at each renewal. */
+  giveUpStalled(elapsedMs: number): void {
+    const lost = this.ackBuffer.takeStalled(elapsedMs, (report) => !report.isInterim && startsOnce(report));
+    if (!lost.length) return;
+    const text = `${lost.length} reports do not reach the cluster, though heartbeats do, and are given up`;
+    this.post({ kind: "log", level: "warn", text });
+    const outcomes: Lease[] = lost.filter(({ isInterim }) => !isInterim);
+    for (const [batch, leases] of groupBy(outcomes, (lease) => lease.batch)) {
+      // While heartbeats list the token, the cluster would not take the executions back.
+      const isListed = batch.held > leases.length;
+      for (const lease of leases) {
+        const failure = { ...failureOf(new Shutdown()), error: "the outcome did not reach the cluster" };
+        const snooze = { result: undefined, progress: undefined, note: undefined, failure };
+        if (isListed) this.ackBuffer.add(Object.assign(lease, snooze));
+        else this.#forget(lease);
+      }
+    }
+  }
+
   /** Ends a lease that the cluster would not take back, because heartbeats still list its token. */
   #stopAndReport(lease: Lease): void {
     // A handler that has just returned, or is cleaning up at shutdown, gets its outcome in the usual way.

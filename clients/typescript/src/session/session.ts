@@ -60,6 +60,7 @@ export class Session {
   readonly #heartbeats: Heartbeats = new Heartbeats(() => ({
     heldTokens: [...this.#leases.heldTokens, ...this.#streams.map(({ fragments }) => fragments.token).filter(Boolean)],
     draining: this.#drain.signal.aborted,
+    isStalled: this.#leases.ackBuffer.isStalled,
   }));
   /** Aborts when the worker begins to stop. */
   readonly #drain = new AbortController();
@@ -67,6 +68,8 @@ export class Session {
   #stuckError?: RaftschedError;
   /** The latest token that the handler thread was given to mask. */
   #token = "";
+  /** The latest addresses that the handler thread was told to avoid, joined by commas. */
+  #unusable = "";
   /** One timer flushes soon after a change, and the other at the home's next routine exchange. */
   #flushTimer?: NodeJS.Timeout;
   #paceTimer?: NodeJS.Timeout;
@@ -374,14 +377,27 @@ export class Session {
       if (this.#leases.ackBuffer.isSlow(stream)) this.#heartbeats.probe(stream, this.#streams, this.#welcome);
     }
     this.#heartbeats.check(this.#streams, this.#welcome);
+    this.#warnClients();
     this.#leases.check(this.#streams, this.#welcome.startedAfterMs, !this.#valid);
     this.#flush();
+  }
+
+  /** Has the handlers' calls avoid the nodes that the streams have found unusable (rule W61). */
+  #warnClients(): void {
+    const trusted = this.#streams.filter(({ usable, isSuspect }) => usable && !isSuspect);
+    const isUnusable = (one: string) => trusted.length > 0 && !trusted.some(({ address }) => address === one);
+    const addresses = this.#dialer.addresses.filter(isUnusable);
+    if (addresses.join() !== this.#unusable) this.#post({ kind: "unusable", addresses });
+    this.#unusable = addresses.join();
   }
 
   #onRenewed(stream: Stream, sequence: bigint): void {
     const heartbeat = this.#heartbeats.onRenewed(stream, sequence);
     if (!heartbeat || !this.#welcome) return;
     this.#validUntilMs = Math.max(this.#validUntilMs, heartbeat.sentMs + this.#welcome.sessionTtlMs);
+    // A longer gap was an outage, in which no report could get through.
+    const elapsedMs = Math.max(heartbeat.sentMs - this.#renewedSentMs, 0);
+    this.#leases.giveUpStalled(Math.min(elapsedMs, 2 * this.#welcome.heartbeatIntervalMs));
     this.#renewedSentMs = Math.max(this.#renewedSentMs, heartbeat.sentMs);
     this.#publishValidity();
   }

@@ -36,6 +36,7 @@ export type ToHandlers =
   | { kind: "stop"; serial: number; reason: StopReason }
   | { kind: "log"; level: "info" | "warn"; text: string }
   | { kind: "token"; token: string }
+  | { kind: "unusable"; addresses: string[] }
   | { kind: "closed"; error?: Pick<RaftschedError, "code" | "reason" | "message" | "field" | "metadata"> };
 
 export interface BatchMessage {

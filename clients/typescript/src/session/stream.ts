@@ -74,7 +74,11 @@ export class Stream {
   #dropped = false;
 
   /** Opens the stream on a new connection, because the previous connection may be dead. */
-  constructor(dialer: Dialer, address: string, receive: (message: Incoming) => void) {
+  constructor(
+    dialer: Dialer,
+    readonly address: string,
+    receive: (message: Incoming) => void,
+  ) {
     const metadata = dialer.metadata();
     const channel = dialer.dial(address);
     const kinds: JobKind[] = [];

@@ -3,7 +3,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
-import { pause } from "../channels.js";
+import { pause, unusableNodes } from "../channels.js";
 import { Client } from "../client.js";
 import { RaftschedError } from "../errors.js";
 import type { Backend } from "../execution.js";
@@ -39,6 +39,7 @@ export async function serve(settings: Settings, handlers: Handlers, stop: AbortS
         else if (message.kind === "stop") runner.onStop(message.serial, message.reason);
         else if (message.kind === "log") handlers.log(message.level, message.text);
         else if (message.kind === "token") registerToken(message.token);
+        else if (message.kind === "unusable") unusableNodes.set(session, message.addresses);
         else if (!message.error) resolve();
         else {
           const { code, reason, message: text, ...details } = message.error;
@@ -47,6 +48,7 @@ export async function serve(settings: Settings, handlers: Handlers, stop: AbortS
       });
     });
   } finally {
+    unusableNodes.delete(session);
     clearInterval(ticker);
     stop.removeEventListener("abort", drain);
     runner.close();

@@ -20,7 +20,7 @@ MOUNTS = Path("/etc/raftsched")
 POD_INDEXES = range(1, 8)
 
 
-def quorum_refusal(members: set[int], voters: set[int], ready: set[int], replicas: int) -> str:
+def quorum_refusal(members: set[int], voters: set[int], ready: set[int], link_fault: str, replicas: int) -> str:
     """Returns why the nodes must not be restarted as `replicas` pods, or "" if they may. The sets contain node ids."""
     if dropped := sorted(node for node in members if node > replicas and node in POD_INDEXES):
         return f"nodes.replicas={replicas} would stop the members {dropped}. Run `raftsched cluster remove` for each."
@@ -28,6 +28,8 @@ def quorum_refusal(members: set[int], voters: set[int], ready: set[int], replica
     if len(up) < majority:
         # There is no quorum to lose, and this change may be the one that restores it.
         return ""
+    if link_fault:
+        return f"restarting a node could leave no connected majority. {link_fault} Repair it first."
     # The controller replaces pods from the highest index down, and waits only for those that it has passed. So when
     # it first stops a ready node, all higher nodes are ready, and the lower ones are as they are now.
     first = max(up)
@@ -55,16 +57,17 @@ def is_ready(host: str) -> bool:
     return False
 
 
-def observe(host_format: str, replicas: int) -> tuple[set[int], set[int], set[int]]:
-    """Returns the ids of the members, of the voters, and of the ready nodes."""
+def observe(host_format: str, replicas: int) -> tuple[set[int], set[int], set[int], str]:
+    """Returns the ids of the members, of the voters, and of the ready nodes, and the summary of a poor link or ""."""
     done = subprocess.run(["raftsched", "cluster", "status", "--json"], capture_output=True, text=True, check=False)
-    nodes = json.loads(done.stdout or "{}").get("nodes", [])
-    if statuses := [node["status"] for node in nodes if node["status"]]:
+    report = json.loads(done.stdout or "{}")
+    if statuses := [node["status"] for node in report.get("nodes", []) if node["status"]]:
         members = max(statuses, key=lambda status: int(status["applied_index"]))["nodes"]
         return (
             {member["id"] for member in members},
             {member["id"] for member in members if member["role"] != "LEARNER"},
             {status["node"] for status in statuses if status["health"] == "SERVING"},
+            next((one["summary"] for one in report["cluster"].get("problems", []) if one["kind"] == "LINK"), ""),
         )
     # The target's credentials do not fit the running nodes if it turns TLS on or off, or has a new admin token.
     sys.stderr.write(f"No node reports its status, so the pods are probed instead. {done.stdout}{done.stderr}")
@@ -72,7 +75,7 @@ def observe(host_format: str, replicas: int) -> tuple[set[int], set[int], set[in
         results = threads.map(is_ready, (host_format % index for index in POD_INDEXES))
     ready = {index for index, result in zip(POD_INDEXES, results, strict=True) if result}
     assumed = set(range(1, max({replicas, *ready}) + 1))
-    return assumed, assumed, ready
+    return assumed, assumed, ready, ""
 
 
 def refusal_of(target: dict[str, Any]) -> str:

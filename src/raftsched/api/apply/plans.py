@@ -57,6 +57,8 @@ class PlanContext:
     owner: str = ""
     take_over: bool = False
     request_id: str = ""
+    # Whether another copy of the request has been completed, so that this one must change nothing.
+    is_answered: bool = False
     # The stored row that each changed calendar will have after the request, by name. None means that the calendar is
     # pruned.
     calendars: dict[str, bytes | None] = field(default_factory=dict)

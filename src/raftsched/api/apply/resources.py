@@ -74,12 +74,12 @@ class Resource:
         except RaftschedError:
             # A retry of an applied request must not fail, although the upstreams, calendars or names that it needed may
             # be gone by now.
-            if not (ctx.request_id and was_applied(ctx.view, self._once(ctx))):
+            if not (ctx.is_answered or (ctx.request_id and was_applied(ctx.view, self._once(ctx)))):
                 raise
             return self._skip_as_retry(Plan(ctx, *self.name), ctx)
         if plan.writes and ctx.request_id:
             plan.command.once.CopyFrom(self._once(ctx))
-            if was_applied(ctx.view, plan.command.once):
+            if ctx.is_answered or was_applied(ctx.view, plan.command.once):
                 return self._skip_as_retry(plan, ctx)
         if plan.writes:
             ctx.replaced.update(plan.retiring_jobs)

@@ -15,15 +15,17 @@ from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.resources import Resource, plan_all
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import call_digest
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.api.workflows.lifecycle import wait_for_operations
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
+from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch, OutcomeUnknown
 from raftsched.state.commands.ensure import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
+from raftsched.state.rules.requests.answers import is_answered
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store import keys
@@ -38,6 +40,8 @@ _BATCH_BYTES = 1024 * 1024
 # How many times a change may conflict with other callers before the apply fails. Each conflict means that another
 # caller's change succeeded, so competing callers cannot all keep failing.
 _ROUNDS = 100
+# The errors of a plan whose resource has changed since, or whose request has been answered by another copy.
+_OUT_OF_DATE = EtagMismatch, CalendarChanged, OutcomeUnknown
 
 
 class Rollout:
@@ -149,7 +153,7 @@ class Rollout:
         for (resource, plan), (result, _) in zip(planned, results, strict=True):
             if isinstance(result, Ensured):
                 plan.result.id = result.id
-            elif not isinstance(result, Rejected) or isinstance(result.error, EtagMismatch | CalendarChanged):
+            elif not isinstance(result, Rejected) or isinstance(result.error, _OUT_OF_DATE):
                 conflicted.append((resource, plan))
             elif isinstance(result.error, CalendarInUse):
                 plan.result.outcome = apply_pb2.ENSURE_OUTCOME_IN_USE
@@ -186,7 +190,9 @@ class Rollout:
     async def _on_thread(self, work: Callable[[PlanContext], T]) -> T:
         def run() -> T:
             with self._gate.core.store.read() as view:
-                return work(PlanContext.of(self._request, view, self._wall_ms()))
+                ctx = PlanContext.of(self._request, view, self._wall_ms())
+                ctx.is_answered = is_answered(view, call_digest(self._context))
+                return work(ctx)
 
         # Planning threads compete with the core thread for the GIL. Twenty of them at once would starve it.
         async with self._planners:

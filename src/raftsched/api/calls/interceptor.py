@@ -1,8 +1,8 @@
 """The gRPC interceptor that wraps every call of every service.
 
 It limits the size of requests and the number of concurrent calls, has `Guard` (api/access/guard.py) authorize the
-caller, and rejects unknown fields. It also converts exceptions to gRPC statuses, measures latency, and writes the
-access log.
+caller, rejects unknown fields, and guards against late copies of a call (answers.py). It also converts exceptions to
+gRPC statuses, measures latency, and writes the access log.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
 from raftsched.api.access.required_roles import LONG_POLLS, PUBLISH_BROADCASTS, SEND_JOBS, UNCHECKED_PREFIX
+from raftsched.api.calls.answers import answer_once, may_undo
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
@@ -28,6 +29,7 @@ from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
 from raftsched.api.calls.lasting_context import LastingContext
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
+from raftsched.api.core_gate import CoreGate
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.inputs.validate import STORE_ELSEWHERE
 from raftsched.model.errors import (
@@ -82,7 +84,8 @@ SERVER_FAULTS = frozenset({Code.INTERNAL, Code.UNAVAILABLE, Code.RESOURCE_EXHAUS
 class CallInterceptor(Interceptor):
     """Wraps the handlers of all services of one server. Without a guard, every caller may make every call."""
 
-    def __init__(self, guard: Guard | None = None, *, max_calls: int = MAX_CALLS) -> None:
+    def __init__(self, gate: CoreGate, guard: Guard | None = None, *, max_calls: int = MAX_CALLS) -> None:
+        self._gate = gate
         self._access = guard
         self._admission = _Admission(max_calls)
         self._large_requests = LargeRequests()
@@ -119,6 +122,8 @@ class CallInterceptor(Interceptor):
             behaviour = partial(_write_all, behaviour)
         if counted:
             behaviour = partial(_retry_not_found, behaviour)
+        if counted and may_undo(method):
+            behaviour = partial(answer_once, self._gate, method, behaviour)
         if method in READS_OF_VALUES:
             behaviour = partial(self._large_responses.read, behaviour)
         if checked:

@@ -7,6 +7,7 @@ of the request. The state machine uses it to recognize a retry, and applies the 
 import uuid
 from typing import Any
 
+from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_request_id
 from raftsched.internal.v1 import command_pb2
@@ -18,13 +19,21 @@ def key_of(request: Any) -> str:
     """Returns the request's `request_id`, or a random key if it has none.
 
     Even then a key is needed: the node proposes a command again if its result is late, and the command must take effect
-    only once. No caller can repeat that key, so it releases itself (state/rules/requests/generated_ids.py).
+    only once.
     """
     request_id: str = request.request_id
-    if request_id or request.HasField("request_id"):
-        return request_id
+    return request_id if request_id or request.HasField("request_id") else short_lived_id()
+
+
+def short_lived_id() -> str:
+    """Returns a new id that releases itself, and so is kept for ten minutes (state/rules/requests/generated_ids.py)."""
     tag = uuid.uuid4().hex
     return f"auto.{tag}.{tag}"
+
+
+def call_digest(context: RpcContext) -> bytes:
+    """Returns the digest that answers.py has given to the call, or b"" if it has none."""
+    return getattr(context, "call_digest", b"")
 
 
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:

@@ -7,6 +7,7 @@ from functools import partial
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
+from raftsched.api.calls.request_ids import once
 from raftsched.api.children import commands, signal_values
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS
@@ -21,7 +22,7 @@ from raftsched.state.queries.children import find_signal, is_being_cancelled, li
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.journal import list_entries
-from raftsched.state.results import JournalAmended, Signalled, Spawned, WaitChecked
+from raftsched.state.results import JournalAmended, Repeated, Signalled, Spawned, WaitChecked
 from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import child_pb2, child_pb2_grpc, execution_pb2, job_pb2
@@ -180,8 +181,11 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         command = commands.signal_command(request)
         await require_level(levels.CHILDREN, self._gate, context)
         if not request.execution_id:
-            await resolve_job(self._gate, request, "id", context)
+            if naming := await resolve_job(self._gate, request, "id", context):
+                command.naming.CopyFrom(naming)
             command.signal_job.job = request.id
+        if identity := once(request, "signal", request.id, request.execution_id, request.signal):
+            command.once.CopyFrom(identity)
         try:
             sent = await self._gate.submit(command, context)
         except SignalConflict as conflict:
@@ -190,8 +194,17 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             if job is None:
                 raise
             sent = Signalled(job, existed=True)
+        if isinstance(sent, Repeated):
+            job = request.id or await self._gate.read(partial(_job_of, request), job_pb2.ReadOptions(), context)
+            sent = Signalled(job, existed=True)
         assert isinstance(sent, Signalled)
         return child_pb2.SignalJobResponse(job_id=sent.job, existed=sent.existed, index=self._gate.response_index)
+
+
+def _job_of(request: child_pb2.SignalJobRequest, view: View) -> int:
+    """Returns the job of the request's execution, or 0 if that has been removed."""
+    found = find_signal(view, 0, request.execution_id, request.signal)
+    return found[0] if found else 0
 
 
 def _job_with_equal_signal(request: child_pb2.SignalJobRequest, view: View) -> int | None:

@@ -62,7 +62,8 @@ def alarm_problems(
     is omitted if `reported`, the problems found so far, has a more detailed problem about its subject.
     """
     subjects = {(alert.kind, alert.node) for alert in recorded}
-    nodes = {one.node for one in reported if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
+    of_nodes = (cluster_pb2.HEALTH_PROBLEM_KIND_NODE, cluster_pb2.HEALTH_PROBLEM_KIND_LINK)
+    nodes = {one.node for one in reported if one.kind in of_nodes}
     unserved = (cluster_pb2.HEALTH_PROBLEM_KIND_NO_WORKER, cluster_pb2.HEALTH_PROBLEM_KIND_NO_HANDLER)
     queues = {one.queue for one in reported if one.kind in unserved and one.queue}
     kinds = {_ALERT_OF_PROBLEM.get(one.kind) for one in reported}

@@ -1,10 +1,10 @@
-"""Finds the health problems of the cluster's nodes, as seen by the node that serves the GetHealth call."""
+"""Finds the health problems of the cluster's nodes and of the links between them, from all nodes' reports."""
 
 from collections.abc import Iterator
 
 from raftsched.api.explain.overload import OVERLOAD_REMEDY, describe_overload, overloaded_nodes
 from raftsched.api.health.problems import problem
-from raftsched.dispatch.cluster_view import ClusterView, PeerView
+from raftsched.dispatch.cluster_view import ClusterView, PeerView, link_faults
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.cluster_pb2 import HealthProblem
 
@@ -24,6 +24,7 @@ _WORDS: dict[int, tuple[str, str]] = {
 }
 _TRANSIENT = (cluster_pb2.NODE_HEALTH_DRAINING, cluster_pb2.NODE_HEALTH_JOINING, cluster_pb2.NODE_HEALTH_BEHIND)
 _MAKE_ROOM = "Free space on its disk, or enlarge the disk. The transfer then starts again by itself."
+_REPAIR_LINK = "Check the firewall, the routes and the MTU between their peer ports. Stop no node meanwhile."
 _CHECK = "Check its process, its log and the network before another node fails."
 
 
@@ -35,7 +36,7 @@ def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
     blocked = {
         peer.node_id: f"Node {peer.node_id} {peer.snapshot_problem}."
         for peer in known.peers
-        if peer.snapshot_problem and peer.connected and not peer.is_silent
+        if peer.snapshot_problem and not peer.is_down
     }
     for node, summary in blocked.items():
         yield problem("NODE", summary, _MAKE_ROOM, node=node)
@@ -52,13 +53,15 @@ def _other_problems(known: ClusterView) -> Iterator[HealthProblem]:
         for peer in known.peers:
             if peer.node_id != known.node_id and (found := _peer_problem(peer, known.node_id)):
                 yield found
+        for (node, _), summary in link_faults(known.peers).items():
+            yield problem("LINK", summary, _REPAIR_LINK, node=node)
         if nodes := overloaded_nodes(known):
             slowest = max(nodes, key=lambda node: node.worker_delay_ms).node_id
             yield problem("NODE_OVERLOADED", describe_overload(nodes), OVERLOAD_REMEDY, node=slowest, severe=False)
 
 
 def _peer_problem(peer: PeerView, this_node: int) -> HealthProblem | None:
-    if (not peer.connected or peer.is_silent) and peer.health != cluster_pb2.NODE_HEALTH_DIVERGED:
+    if peer.is_down and peer.health != cluster_pb2.NODE_HEALTH_DIVERGED:
         summary = f"Node {peer.node_id} at {peer.address} does not respond to node {this_node}."
         return problem("NODE", summary, _CHECK, node=peer.node_id)
     return _unhealthy_node(peer.node_id, peer.health) if peer.health in _WORDS else None

@@ -15,7 +15,7 @@ from raftsched.api.health.paces import pace_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
-from raftsched.api.health.workers import absence_problems, without_workers_faults, worker_problems
+from raftsched.api.health.workers import absence_problems, stall_problems, without_workers_faults, worker_problems
 from raftsched.api.ports import Core
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
@@ -111,6 +111,7 @@ class HealthChecker:
             problems = [
                 *alerting.channel_problems(view),
                 *absence_problems(view, machine),
+                *stall_problems(machine),
                 *worker_problems(view, ejected),
                 *pace_problems(view, machine),
                 *failing_problems(view, failing),

@@ -1,4 +1,4 @@
-"""Finds the health problems about absent and ejected workers, and the failures that ejected workers explain."""
+"""Finds the health problems about absent, stalled and ejected workers, and the failures that the latter explain."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -33,6 +33,21 @@ def _describe_absent(worker: WorkerRecord) -> HealthProblem:
         "queue workers",
         since_ms=worker.row.renewed_ms,
         worker=worker.row.worker,
+    )
+
+
+def stall_problems(machine: Machine) -> list[HealthProblem]:
+    stalled = [row for row in list(machine.sessions.values()) if row.is_stalled]
+    return first_few(stalled, _describe_stalled, "stalled workers", "queue workers")
+
+
+def _describe_stalled(row: rows.SessionRow) -> HealthProblem:
+    return problem(
+        "WORKER_STALLED",
+        f"The heartbeats of the worker {row.worker} arrive, but some of its results do not.",
+        "Check the MTU, and the size limits of any proxy, between that worker and the nodes.",
+        "queue workers",
+        worker=row.worker,
     )
 
 

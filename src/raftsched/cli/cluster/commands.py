@@ -33,6 +33,7 @@ from raftsched.client import (
     Verdict,
     WorkerStatus,
 )
+from raftsched.client.enums.health import HealthProblemKind
 from raftsched.client.errors import RaftschedError
 
 # These status fields describe the responding node rather than the cluster.
@@ -60,9 +61,9 @@ def cluster() -> None:
 def status(connection: Connection) -> None:
     """Show the cluster's problems, protection, nodes and workers.
 
-    Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node responds or
-    the cluster has no quorum. Problems with the workload, such as failing jobs, and gaps in the protection do not
-    affect the exit code.
+    Each node reports its own state. The exit code is 1 if a node is down or not SERVING, or if the link between two
+    nodes is poor. It is 5 if no node responds or the cluster has no quorum. Problems with the workload, such as failing
+    jobs, and warnings do not affect the exit code.
 
     If the cluster is reachable only through a forwarded port, the other nodes count as healthy while the responding
     node is connected to them.
@@ -96,7 +97,7 @@ def status(connection: Connection) -> None:
         _print_status(best, reports, health)
     if not best.has_quorum:
         raise SystemExit(UNAVAILABLE)
-    if unhealthy:
+    if unhealthy or any(problem.kind == HealthProblemKind.LINK for problem in health.problems):
         raise SystemExit(1)
 
 
@@ -164,7 +165,8 @@ def _split_warnings(status: ClusterStatus) -> tuple[list[str], list[str]]:
 
 
 def _node_warnings(reports: list[NodeReport]) -> list[str]:
-    return [warning for one in reports if one.status for warning in _split_warnings(one.status)[0]]
+    """A warning that several nodes give, such as one about their settings, appears once."""
+    return [*dict.fromkeys(warning for one in reports if one.status for warning in _split_warnings(one.status)[0])]
 
 
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:

@@ -39,7 +39,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureJobRequest,
             job=job,
             dry_run=dry_run,
-            request_id=self._request_id(request_id, may_write_nothing=True),
+            request_id=self._request_id(request_id),
         )
         response = await self._mutate(lambda stubs: stubs.apply.EnsureJob, request)
         return _value(response.result, convert.job_value(response.job) if response.HasField("job") else None)
@@ -59,7 +59,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureWorkflowRequest,
             workflow=workflow,
             dry_run=dry_run,
-            request_id=self._request_id(request_id, may_write_nothing=True),
+            request_id=self._request_id(request_id),
         )
         response = await self._mutate(lambda stubs: stubs.apply.EnsureWorkflow, request, _JOB_S * len(workflow.nodes))
         return _value(response.result)
@@ -73,7 +73,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureCalendarRequest,
             calendar=message,
             dry_run=dry_run,
-            request_id=self._request_id(request_id, may_write_nothing=True),
+            request_id=self._request_id(request_id),
         )
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureCalendar, request)).result)
 
@@ -86,7 +86,7 @@ class EnsureCalls(ClientPart):
             apply_pb2.EnsureLimitRequest,
             limit=limit,
             dry_run=dry_run,
-            request_id=self._request_id(request_id, may_write_nothing=True),
+            request_id=self._request_id(request_id),
         )
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureLimit, request)).result)
 

@@ -67,11 +67,11 @@ class ClientPart:
         if stand_in.current is None:
             self._pool.target.highest_index = index
 
-    def _request_id(self, given: str | None, *, may_write_nothing: bool = False) -> str:
+    def _request_id(self, given: str | None) -> str:
         """Returns the caller's checked id, or a new one. `_mutate` releases that, unless a suffix has been added."""
         if given is not None:
             return checked_request_id(given)
-        return request_ids.of_cluster(self._pool.addresses, may_write_nothing).new()
+        return request_ids.of_cluster(self._pool.addresses).new()
 
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)

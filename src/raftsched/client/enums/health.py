@@ -29,6 +29,8 @@ class HealthProblemKind(StrEnum):
     * WORKER_PROBED: A worker gets only probes, since its last attempts failed. The jobs may be at fault. Since 0.7.0.
     * HANDLER_PACED: A handler is paced, because its attempts keep failing. Since 0.7.0.
     * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
+    * WORKER_STALLED: A worker's heartbeats arrive, but its results do not. Since 0.7.0.
+    * LINK: The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
@@ -51,6 +53,8 @@ class HealthProblemKind(StrEnum):
     WORKER_PROBED = "WORKER_PROBED"
     HANDLER_PACED = "HANDLER_PACED"
     WORKER_ABSENT = "WORKER_ABSENT"
+    WORKER_STALLED = "WORKER_STALLED"
+    LINK = "LINK"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"

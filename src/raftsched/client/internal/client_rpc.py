@@ -41,9 +41,9 @@ class ClientRpc(Generic[Part_co]):
         """How long a call that begins now may take."""
         return self._client._timeout_s
 
-    def request_id(self, given: str | None, *, may_write_nothing: bool = False) -> str:
+    def request_id(self, given: str | None) -> str:
         """Returns the caller's checked id, or else a new one for `mutate`."""
-        return self._client._request_id(given, may_write_nothing=may_write_nothing)
+        return self._client._request_id(given)
 
     def read_options(self, linearizable: bool) -> job_pb2.ReadOptions:
         """Returns the `read` field with which a request sees this client's changes, or those of all clients."""
@@ -67,10 +67,8 @@ class ClientRpc(Generic[Part_co]):
 
     async def signal(self, request: "child_pb2.SignalJobRequest") -> bool:
         """Sends a signal, and returns False if the receiver had it already."""
-        response = await self.pool.call(
-            lambda stubs: stubs.children.SignalJob, request, timeout_s=self.timeout_s, mutates=True
-        )
-        self._has_seen(response.index)
+        request.request_id = self.request_id(None)
+        response = await self.mutate(lambda stubs: stubs.children.SignalJob, request)
         return not response.existed
 
     async def change_key(self, method: Method[Sent, Response], request: Sent) -> Response:

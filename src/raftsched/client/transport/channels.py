@@ -317,7 +317,7 @@ class ChannelPool(NodePool):
         return self._first_healthy(0, advance=1)
 
     async def _attempt(
-        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
+        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float, headers: Metadata = ()
     ) -> Response:
         if self._closed:
             raise ClientClosed
@@ -331,7 +331,7 @@ class ChannelPool(NodePool):
             )
         connection.calls += 1
         sent_s = now_s()
-        rpc = partial(method(connection.stubs), metadata=self.target.metadata())
+        rpc = partial(method(connection.stubs), metadata=(*self.target.metadata(), *headers))
         try:
             response = await enforce_timeout(call_any_release(rpc, request, timeout_s), timeout_s)
         except RaftschedError as error:

@@ -28,7 +28,7 @@ from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
-from raftsched.client.transport.stubs import Method, Request, Response
+from raftsched.client.transport.stubs import Metadata, Method, Request, Response
 from raftsched.client.transport.target import Target
 
 logger = logging.getLogger("raftsched.client.channels")
@@ -60,6 +60,9 @@ _PROBE_S = 0.5
 _MAX_TIMEOUTS = 10
 # A call that cannot connect logs a warning after this time. It keeps trying, because the nodes may be restarting.
 _WARN_AFTER_S = 1.0
+# A node without a quorum refuses a read with this header, instead of answering from its stale state. A read has it in
+# its first round of attempts only, so that it still gets an answer when no node has a quorum.
+_PREFER_QUORUM = (("raftsched-prefer-quorum", "1"),)
 # Ranks the errors of a call's attempts by how informative they are. An unknown outcome ranks highest, because the
 # change may have been applied, and an unreachable node lowest. Any other reason has rank 1.
 _RANKS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
@@ -144,6 +147,15 @@ def current_timeout_s(default_s: float) -> float:
     return default_s if (limit := _limit.get()) is None else limit.timeout_s
 
 
+# For each address that a worker in this process has lately found unusable: until when all clients avoid it.
+_avoided_until_s: dict[str, float] = {}
+
+
+def avoid(address: str, for_s: float) -> None:
+    """Makes every client in this process use the node only as a last resort, as if its own call had failed there."""
+    _avoided_until_s[address] = blocking.now_s() + for_s
+
+
 class Node:
     """One node's address and failure history."""
 
@@ -205,9 +217,9 @@ class NodePool(ABC):
 
     @abstractmethod
     async def _attempt(
-        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
+        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float, headers: Metadata = ()
     ) -> Response:
-        """Calls the method on one node. Raises RaftschedError."""
+        """Calls the method on one node, with `headers` besides the usual ones. Raises RaftschedError."""
 
     async def call(
         self,
@@ -248,6 +260,7 @@ class NodePool(ABC):
         # A large send has its extra time for the transfer, and not for waiting out an outage.
         outage_deadline_s = min(deadline_s, began_s + current_timeout_s(timeout_s)) if work_s else deadline_s
         is_small_send = limit is not None and not work_s
+        is_read = address is None and hasattr(request, "read")
         while True:
             node = self._choose(is_sticky) if address is None else self._named(address)
             sent_s = blocking.now_s()
@@ -257,8 +270,9 @@ class NodePool(ABC):
             limit_s = max(_PROBE_S, 2 * self._response_time_s) if is_probe else attempt_s
             within_s = max(min(deadline_s - sent_s, limit_s), 0.001)
             sent_token = self.target.token.latest
+            prefers_quorum = is_read and attempts < max(len(self._nodes), 2) and self._has_alternative(node)
             try:
-                response = await self._attempt(node, method, request, within_s)
+                response = await self._attempt(node, method, request, within_s, _PREFER_QUORUM * prefers_quorum)
             except RaftschedError as failure:
                 # The traceback would tie this frame and the attempt's connection into a reference cycle.
                 error = error_of(failure, mutates=mutates).with_traceback(None)
@@ -334,12 +348,20 @@ class NodePool(ABC):
             self._sticky.failed(timed_out=False)
 
     def _choose(self, is_sticky: bool) -> Node:
+        for node in self._nodes if _avoided_until_s else ():
+            if (until_s := _avoided_until_s.get(node.address, 0.0)) > max(blocking.now_s(), node.cooldown_until_s):
+                node.cooldown_until_s = until_s
         if not is_sticky:
             return self._pick()
         # Only a success resets the cooldown, so a node that has failed is left even if its cooldown is over.
         if self._sticky is None or self._sticky.cooldown_until_s:
             self._sticky = self._pick()
         return self._sticky
+
+    def _has_alternative(self, node: Node) -> bool:
+        """Whether a retry may reach another node. A single address may be a load balancer's."""
+        now_s = blocking.now_s()
+        return len(self._nodes) == 1 or any(one is not node and one.cooldown_until_s <= now_s for one in self._nodes)
 
     def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
         return _FIRST_ATTEMPT_S

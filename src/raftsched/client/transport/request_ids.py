@@ -41,11 +41,8 @@ class RequestIds:
 
 
 @lru_cache(maxsize=64)
-def of_cluster(_addresses: tuple[str, ...], _may_write_nothing: bool) -> RequestIds:
-    """Returns the generator that a process's clients share, since each of them may make only one call.
-
-    A call that writes nothing loses the release in its id. So such calls carry only each other's releases.
-    """
+def of_cluster(_addresses: tuple[str, ...]) -> RequestIds:
+    """Returns the generator that a process's clients share, since each of them may make only one call."""
     return RequestIds()
 
 

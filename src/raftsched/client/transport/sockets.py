@@ -154,7 +154,7 @@ class SocketPool(NodePool):
         return max(_HANDSHAKE_SILENCE_S, 2 * self._response_time_s)
 
     async def _attempt(
-        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
+        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float, headers: Metadata = ()
     ) -> Response:
         self.enter_loop()
         began_s, tls, resolver = blocking.now_s(), self.target.tls_context(), self._resolvers[node.address]
@@ -171,7 +171,7 @@ class SocketPool(NodePool):
             stubs = Stubs(channel := _Channel(self, connection))
         is_healthy = False
         try:
-            rpc = partial(method(stubs), metadata=self.target.metadata())
+            rpc = partial(method(stubs), metadata=(*self.target.metadata(), *headers))
             response = await call_any_release(rpc, request, timeout_s + reserved_s)
             is_healthy = True
             return response

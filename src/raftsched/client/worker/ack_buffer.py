@@ -11,18 +11,20 @@ import logging
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Protocol
 
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.results import VALUE_TYPES, encoding_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
+from raftsched.client.worker.failures import LAPSE_REPORT
 from raftsched.client.worker.fragments import MAX_WHOLE_BYTES
 from raftsched.client.worker.leases import HeldLeaseBlock
+from raftsched.client.worker.stalled_reports import STALLED_AFTER_S, ReportWatch
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import worker_pb2
 
@@ -94,6 +96,12 @@ class _ResultMessage:
     timeout_s: float = _CONFIRM_TIMEOUT_S
     # Gets the Confirm, if anybody waits for that. Such a message is never merged with another.
     response: asyncio.Future[worker_pb2.Confirm] | None = None
+    made_s: float = field(default_factory=lambda: time.monotonic())
+
+    def outcomes(self) -> Iterator[tuple[int, int]]:
+        """Yields the fencing token and the execution id of each result."""
+        yield from ((failure.token, failure.execution_id) for failure in self.message.fail.failures)
+        yield from ((lease.token, each) for lease in self.message.ack.leases for each in lease.execution_ids)
 
 
 @dataclass(slots=True)
@@ -198,6 +206,7 @@ class AckBuffer:
     ) -> None:
         self.counts = counts
         self.stopping = StoppingHandlers(release)
+        self.stalls = ReportWatch()
         self.pending = 0
         self.unconfirmed = 0
         # The number of checkpoints of output, in all three stages.
@@ -261,10 +270,7 @@ class AckBuffer:
 
     def unconfirmed_leases(self) -> set[tuple[int, int]]:
         """Returns the fencing token and the execution id of each result that is flushed, but not confirmed."""
-        messages = [one.message for one in (*self._sent.values(), *self._waiting)]
-        leases = {(failure.token, failure.execution_id) for one in messages for failure in one.fail.failures}
-        completed = (lease for one in messages for lease in one.ack.leases)
-        return leases.union((lease.token, each) for lease in completed for each in lease.execution_ids)
+        return {outcome for one in (*self._sent.values(), *self._waiting) for outcome in one.outcomes()}
 
     async def wait_for(self, leases: set[tuple[int, int]]) -> None:
         """Returns when these of the `unconfirmed_leases` are confirmed, or the buffer is closed."""
@@ -376,14 +382,12 @@ class AckBuffer:
         if sent is None or sent.route is not route:
             return
         if confirm.retry:
+            self.stalls.on_progress()
             self._retry_later(confirm.sequence)
             return
         del self._sent[confirm.sequence]
-        self.unconfirmed -= sent.executions
         if sent.response is not None and not sent.response.done():
             sent.response.set_result(confirm)
-        self._progressed.set()
-        self._progressed.clear()
         stale = len(confirm.stale_execution_ids)
         self.counts.confirmed += sent.executions - stale
         self.counts.stale += stale
@@ -393,17 +397,64 @@ class AckBuffer:
                 stale,
                 extra={"executions": list(confirm.stale_execution_ids[:_LOGGED_IDS])},
             )
+        self._settle(sent, confirm)
+        for block, count in sent.blocks:
+            self._on_resolved(block, count)
+        after_s = time.monotonic() - sent.sent_s
+        self.confirm_s += (min(after_s, _MAX_CONFIRM_SAMPLE_S) - self.confirm_s) * _CONFIRM_WEIGHT
+        self._window.confirmed(sent.size_bytes, after_s)
+        self._move_on()
+
+    def on_renewed(self, elapsed_s: float) -> None:
+        """Gives up the reports that are stalled (rule W60). `elapsed_s` is how long the cluster was in contact."""
+        oldest_s = min((one.made_s for one in (*self._sent.values(), *self._waiting)), default=math.inf)
+        if not self.stalls.on_renewed(oldest_s, elapsed_s):
+            return
+        now_s = time.monotonic()
+
+        def is_lost(one: _ResultMessage) -> bool:
+            is_needed = one.response is not None or any(block.has_at_most_once for block, _ in one.blocks)
+            return one.made_s <= now_s - STALLED_AFTER_S and not is_needed
+
+        lost = [*filter(is_lost, self._waiting)]
+        self._waiting = deque(filterfalse(is_lost, self._waiting))
+        self._waiting_bytes -= sum(one.size_bytes for one in lost)
+        for sequence in [sequence for sequence, sent in self._sent.items() if is_lost(sent)]:
+            lost.append(self._sent.pop(sequence))
+            self._window.lost(lost[-1].size_bytes)
+        if lost:
+            count = sum(one.executions for one in lost)
+            logger.error("reports do not reach the cluster, though heartbeats do: giving up %d results", count)
+            self.stalls.on_gave_up(now_s)
+        for sent in lost:
+            self._give_up(sent)
+        self._move_on()
+
+    def _give_up(self, sent: _ResultMessage) -> None:
+        self._settle(sent, worker_pb2.Confirm())
+        for block, count in sent.blocks:
+            if block.unresolved == count:
+                self._on_resolved(block, count)
+        # Heartbeats still list the tokens of the other blocks, so the cluster would not take these executions back.
+        held = {block.token: block for block, _ in sent.blocks if block.unresolved}
+        for token, execution_id in sent.outcomes():
+            if token in held:
+                self.failed(held[token], execution_id, held[token].received_ms, int(time.time() * 1000), LAPSE_REPORT)
+
+    def _settle(self, sent: _ResultMessage, confirm: worker_pb2.Confirm) -> None:
+        """Ends the bookkeeping of a message that is neither waiting nor in flight any more."""
+        self.unconfirmed -= sent.executions
+        self._progressed.set()
+        self._progressed.clear()
         if self.unconfirmed_checkpoints:
             kinds = [note.output_kind for note in sent.message.ack.notes]
             self.unconfirmed_checkpoints -= kinds.count(worker_pb2.OUTPUT_KIND_CHECKPOINT)
         if self._watched:
             self._end_watches(sent.message.fail, confirm)
         self.stopping.confirmed(sent.message.fail)
-        for block, count in sent.blocks:
-            self._on_resolved(block, count)
-        after_s = time.monotonic() - sent.sent_s
-        self.confirm_s += (min(after_s, _MAX_CONFIRM_SAMPLE_S) - self.confirm_s) * _CONFIRM_WEIGHT
-        self._window.confirmed(sent.size_bytes, after_s)
+
+    def _move_on(self) -> None:
+        """Uses the space that has become free in the window, and wakes `wait_confirmed` if nothing is left."""
         if self._waiting:
             self._send_waiting()
             self._on_flush()
@@ -412,6 +463,7 @@ class AckBuffer:
 
     def restart_timeouts(self, route: Route) -> None:
         """Call it when the node has sent a receipt for a fragment, and so is still working on a message."""
+        self.stalls.on_progress()
         for sent in self._sent.values():
             if sent.route is route:
                 sent.overdue_at_s = time.monotonic() + sent.timeout_s
@@ -576,7 +628,9 @@ class AckBuffer:
         # A flush adds at most one Ack and one Fail, so only the last two messages are candidates.
         for waiting in islice(reversed(self._waiting), 2):
             if waiting.message.WhichOneof("message") == kind:
-                if waiting.executions >= _FLUSH_AT or waiting.size_bytes + new.size_bytes > _FLUSH_AT_BYTES:
+                is_full = waiting.executions >= _FLUSH_AT or waiting.size_bytes + new.size_bytes > _FLUSH_AT_BYTES
+                # A message that has been sent before may be too large to get through.
+                if is_full or waiting.route is not None:
                     return False
                 waiting.message.MergeFrom(new.message)
                 waiting.blocks += new.blocks

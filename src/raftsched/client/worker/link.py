@@ -674,6 +674,8 @@ class Link:
             session.ack_buffer.resend_overdue()
             self._probe_slow_streams(session, now_s)
             self._drop_silent_streams(session, now_s)
+            for stream in self._streams:
+                stream.warn_clients(session.heartbeat_interval_s)
             self._announce_new_handlers()
             if self._home is not None and self._outstanding() > 2 * self._target(session, self._home):
                 # The target has dropped far below the unused credit, which was granted during a burst that is now over.

@@ -184,6 +184,7 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
         message.heartbeat.draining = draining
+        message.heartbeat.is_stalled = self.ack_buffer.stalls.is_stalled(now_s)
         message.heartbeat.held_tokens.extend(
             sorted({*self._leases.tokens(), *self.ack_buffer.stopping.tokens(), *arriving})
         )
@@ -196,6 +197,8 @@ class Session:
             return
         for older in [number for number in self._heartbeats if number <= sequence]:
             del self._heartbeats[older]
+        # A longer gap was an outage, in which no report could get through.
+        self.ack_buffer.on_renewed(min(max(sent_s - self.renewed_s, 0), 2 * self.heartbeat_interval_s))
         self.renewed_s = max(self.renewed_s, sent_s)
         self._renewal_s = min(time.monotonic() - sent_s, self.heartbeat_interval_s / 10)
         self._unconfirmed_releases = [

@@ -19,6 +19,7 @@ import grpc
 import grpc.aio
 
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated, from_rpc
+from raftsched.client.transport import failover
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import translate_proxy_error, unreachable_error, was_never_sent
@@ -207,6 +208,11 @@ class NodeStream:
         if self.heartbeat_pending_since_s is not None and not self._forgot_heartbeat:
             self.heartbeat_pending_since_s = None
             self._forgot_heartbeat = True
+
+    def warn_clients(self, for_s: float) -> None:
+        """Has this process's calls avoid the node for a while, if this stream has found it unusable (rule W61)."""
+        if self.is_suspect or not self.usable:
+            failover.avoid(self.address, for_s)
 
     def half_close(self) -> None:
         """Writes the queued messages, then closes the sending side.

@@ -18,11 +18,13 @@ import { causeTable, largestCauses } from "./failure-causes.js";
  */
 const PAGES = {
   NODE: "nodes",
+  LINK: "nodes",
   ALARM: "alerts",
   CHANNEL: "alerts",
   NO_WORKER: "queues",
   NO_HANDLER: "queues",
   WORKER_ABSENT: "workers",
+  WORKER_STALLED: "workers",
   WORKER_EJECTED: "workers",
   WORKER_PROBED: "workers",
   HANDLER_PACED: "failures",

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import islice
 
-from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.dispatch.cluster_view import ClusterView, link_faults
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model import levels, limits
 from raftsched.model.alerts import Subject, ms_of, subject_of
@@ -129,9 +129,11 @@ class AlarmWatch:
             if peer.health == NODE_HEALTH_DIVERGED:
                 message = f"Node {peer.node_id} at {peer.address} has corrupt data. Rebuild it with `raftsched repair`."
                 yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
-            elif not peer.connected:
+            elif peer.is_down:
                 message = f"Node {peer.node_id} at {peer.address} does not respond."
                 yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
+        for (node, _), message in link_faults(view.peers).items():
+            yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=node, message=message)
         for kind, texts in (
             (alert_pb2.ALERT_KIND_NODE_BEHIND, view.level.alarms),
             (alert_pb2.ALERT_KIND_CLOCK, view.clock.alarms),

@@ -300,7 +300,7 @@ def _end_later(context: ApplyContext, session: int, lost: list[LeaseEnded]) -> N
 
 
 def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
-    renewed = row.renewed(context.now_ms, renewal.sequence)
+    renewed = row.renewed(context.now_ms, renewal.sequence, renewal.is_stalled)
     if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)

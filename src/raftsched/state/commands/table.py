@@ -69,6 +69,7 @@ from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import deferral, overlap
 from raftsched.state.rules.replacement import retirement
+from raftsched.state.rules.requests.answers import apply_record_answer
 
 Apply = Callable[[ApplyContext, Any], Result]
 
@@ -111,6 +112,7 @@ APPLY: dict[str, Apply] = {
     "put_limit": apply_put_limit,
     "delete_limit": apply_delete_limit,
     "close_circuits": apply_close_circuits,
+    "record_answer": apply_record_answer,
     "announce_member": announce.apply_announce_member,
     "create_bulk_action": bulk.apply_create_bulk_action,
     "cancel_bulk_action": bulk.apply_cancel_bulk_action,

@@ -46,6 +46,7 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
     levels.LEVEL_6: {
         "close_circuits": None,
         "change_schedules": None,
+        "record_answer": None,
     },
     levels.LEVEL_5: {
         "set_slots": None,
@@ -137,6 +138,10 @@ def _decode(level: int, data: bytes) -> Command:
     command = Command.FromString(data)
     if level < levels.STREAKS:
         _clear_streaks(command)
+    if level < levels.RECORDED_ANSWERS:
+        command.call = b""
+    for renewal in command.renew.sessions if level < levels.STALLED_WORKERS else ():
+        renewal.is_stalled = False
     if level < levels.PLACEMENT:
         _clear_placement(command)
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():

@@ -13,8 +13,10 @@ from grpc_status import rpc_status
 
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.core_gate import CoreGate
 from raftsched.model.errors import Code, JobNotFound, NameTaken, NoQuorum, RaftschedError
 from raftsched.v1 import job_pb2, job_pb2_grpc, worker_pb2, worker_pb2_grpc
+from tests.unit.dispatch.stream_support import LoopOnlyCore
 from tests.waiting import DEADLINE_S
 
 GetJob = Callable[[job_pb2.GetJobRequest, Any], Awaitable[job_pb2.GetJobResponse]]
@@ -26,7 +28,7 @@ async def serving(
     get_job: GetJob | None = None, connect: Connect | None = None, max_calls: int = 100
 ) -> AsyncIterator[grpc.aio.Channel]:
     """Runs a server with the given handlers for GetJob and Connect."""
-    server = grpc.aio.server(interceptors=[CallInterceptor(max_calls=max_calls)])
+    server = grpc.aio.server(interceptors=[CallInterceptor(CoreGate(LoopOnlyCore()), max_calls=max_calls)])
     jobs, workers = job_pb2_grpc.JobServiceServicer(), worker_pb2_grpc.WorkerServiceServicer()
     if get_job is not None:
         jobs.GetJob = get_job

@@ -267,3 +267,15 @@ async def test_all_of_it_needs_level_4(tmp_path: Path, monkeypatch: pytest.Monke
             async with refused() as error:
                 await call
             assert error.reason == "NODE_TOO_OLD"
+
+
+async def test_a_late_copy_of_a_signal_does_not_reach_the_next_job_of_that_name(api: Api, sdk: Client) -> None:
+    stub = child_pb2_grpc.ChildServiceStub(api.channel)
+    first = await sdk.create("h", name="invoice", delay=3_600)
+    signal = child_pb2.SignalJobRequest(name={"name": "invoice"}, signal="paid", value=b"1", request_id="once")
+    assert not (await stub.SignalJob(signal)).existed
+    await sdk.cancel(first.id)
+    second = await sdk.create("h", name="invoice", delay=3_600)
+    repeated = await stub.SignalJob(signal)
+    assert (repeated.job_id, repeated.existed) == (first.id, True)
+    assert await sdk.signal(second.id, "paid", 2)

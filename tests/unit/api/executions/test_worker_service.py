@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions import worker_service
 from raftsched.api.executions.worker_service import WorkerService
 from raftsched.client.errors import InvalidField, from_rpc
@@ -22,7 +23,7 @@ from tests.waiting import DEADLINE_S, EXPIRING_S
 @asynccontextmanager
 async def worker_stub(open_files: int = 1_024) -> AsyncIterator[Any]:
     """Provides a stub that is connected to a new WorkerService."""
-    server = grpc.aio.server(interceptors=[CallInterceptor()])
+    server = grpc.aio.server(interceptors=[CallInterceptor(CoreGate(LoopOnlyCore()))])
     service = WorkerService(LoopOnlyCore(), WorkerHub(), SETTINGS, open_files)
     worker_pb2_grpc.add_WorkerServiceServicer_to_server(service, server)
     port = server.add_insecure_port("127.0.0.1:0")

@@ -343,6 +343,10 @@ class AnyCommand(AnyOrder):
     def close_circuits(self, field: str, name: str) -> None:
         self.node.do(command_pb2.CloseCircuits(**{field: name}))
 
+    @rule(call=st.sampled_from([b"a", b"b"]), reason=st.sampled_from(["", "JOB_NOT_FOUND"]))
+    def record_answer(self, call: bytes, reason: str) -> None:
+        self.node.do(command_pb2.RecordAnswer(call=call, request_id="id", refusal={"reason": reason}))
+
     @rule(queue=st.sampled_from(QUEUES), pauses=st.booleans())
     def pause_queue(self, queue: str, pauses: bool) -> None:
         self.node.do(command_pb2.PauseQueue(queue=queue) if pauses else command_pb2.ResumeQueue(queue=queue))

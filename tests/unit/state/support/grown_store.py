@@ -247,6 +247,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
             {"name": "b", "remove": True},
             key=b"new",
         ),
+        "record_answer": {"call": b"call", "request_id": "id"},
         "close_circuits": command_pb2.CloseCircuits(handler="h"),
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},

@@ -2,8 +2,8 @@
 
 A client sends the same request_id with every retry of a call. Most commands are harmless if they are repeated
 immediately, but a pause that arrives again after the resume is not. A successful call's request_id is stored in the
-same table as the idempotency keys of creates, and for as long. A rejected call's is not stored, so that call can be
-retried.
+same table as the idempotency keys of creates, and for as long. answers.py covers the calls that store no id, such as
+rejected ones.
 
 A command carries its request_id in a Once message, with a fingerprint (a hash) of the request. The id is scoped to the
 call's target, `Once.about`, such as "job/12".

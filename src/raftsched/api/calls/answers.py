@@ -1,0 +1,73 @@
+"""Records the answer to a changing call that has not stored its request id, before the caller gets that answer.
+
+A command that succeeds stores its call's id. That leaves two kinds of call, whose abandoned copies could otherwise undo
+a later call: those that are refused, and applies, which submit no command for a resource that is as it should be.
+state/rules/requests/answers.py stops such copies.
+"""
+
+import hashlib
+import re
+from typing import Any
+
+from raftsched.api.access.guard import Behaviour
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import short_lived_id
+from raftsched.api.core_gate import CoreGate
+from raftsched.internal.v1.command_pb2 import CallError, Command, RecordAnswer
+from raftsched.model import levels
+from raftsched.model.errors import Code, RaftschedError
+from raftsched.state.rules.requests.generated_ids import tags_of
+
+# A late copy of these calls can only add jobs or messages, and ChangeSchedules stores its id even for an absent name.
+_UNDOES_NOTHING = re.compile(r"/(Create|BatchCreate|Publish|ChangeSchedules)")
+_APPLIES = "/raftsched.v1.ApplyService/"
+# The refusals that a later call can lift. Any other one is either permanent, or asks for a retry.
+_REFUSED_BY_STATE = frozenset({Code.NOT_FOUND, Code.ALREADY_EXISTS, Code.FAILED_PRECONDITION})
+# The calls for which NOT_FOUND means that there was nothing to do.
+_UNDOING = re.compile(r"/(Cancel|Delete|Pause|Resume|Revoke)")
+
+
+def may_undo(method: str) -> bool:
+    """Whether the calls of a unary method must pass `answer_once`."""
+    return not _UNDOES_NOTHING.search(method)
+
+
+async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+    """Runs a call. If its answer cannot be recorded, raises that error instead, and the client retries."""
+    if not getattr(request, "request_id", "") or getattr(request, "dry_run", False):
+        return await behaviour(request, context)
+    # Services change their requests, for example by replacing names with ids.
+    request_id, digest = request.request_id, hashlib.sha256(method.encode())
+    digest.update(request.SerializeToString(deterministic=True))
+    answer = RecordAnswer(call=digest.digest()[:16], request_id=request_id)
+    context.call_digest = answer.call  # type: ignore[attr-defined]
+    try:
+        response = await behaviour(request, context)
+    except RaftschedError as error:
+        if _is_final(error, method, request_id):
+            answer.request_id = short_lived_id()
+            answer.refusal.CopyFrom(
+                CallError(reason=error.reason, message=error.message, field=error.field, metadata=error.metadata)
+            )
+            await _record(gate, answer, context)
+        raise
+    if method.startswith(_APPLIES):
+        await _record(gate, answer, context)
+    return response
+
+
+def _is_final(error: RaftschedError, method: str, request_id: str) -> bool:
+    """Whether a repeat of the refused call must be refused too.
+
+    A caller who has chosen the id may remove the obstacle and repeat the call on purpose, as after a missing calendar.
+    """
+    if tags_of(request_id):
+        return error.code in _REFUSED_BY_STATE
+    return error.code is Code.NOT_FOUND and _UNDOING.search(method) is not None
+
+
+async def _record(gate: CoreGate, answer: RecordAnswer, context: RpcContext) -> None:
+    # The record itself must pass, even if a copy of the call has been answered.
+    context.call_digest = b""  # type: ignore[attr-defined]
+    if gate.core.machine.level >= levels.RECORDED_ANSWERS:
+        await gate.submit(Command(record_answer=answer), context)

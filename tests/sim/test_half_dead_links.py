@@ -1,0 +1,40 @@
+"""While a majority and a worker can talk, sends resume within 5 s, and that worker's jobs are not stopped."""
+
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.half_dead_links import FAULTS, run_half_dead_links
+from tests.sim.simulation import Settings, simulate
+from tests.sim.world.timeline import Violation
+from tests.soak import seeds
+
+
+@pytest.mark.parametrize("seed", seeds(1, 12, first=1))
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_cluster_stays_available(tmp_path: Path, fault: str, seed: int) -> None:
+    run_half_dead_links(fault, seed, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("fault", "remedy", "replacement", "violation"),
+    [
+        ("lossy_leader", "node.links.LinkWatch.sample", lambda *_: None, "leader has stayed|no send was accepted"),
+        ("dead_link_between_followers", "node.reports.PeerNotes.note_own_links", lambda *_: False, "finds no problem"),
+        ("results_never_arrive", "client.worker.stalled_reports.ReportWatch.on_renewed", lambda *_: False, "elsewhere"),
+        ("late_requests", "api.calls.answers._record", mock.AsyncMock(), "undone a later call"),
+    ],
+)
+def test_each_fault_is_noticed_without_its_remedy(
+    tmp_path: Path, fault: str, remedy: str, replacement: object, violation: str
+) -> None:
+    with mock.patch(f"raftsched.{remedy}", replacement), pytest.raises(Violation, match=violation):
+        run_half_dead_links(fault, 1, tmp_path)
+
+
+@pytest.mark.parametrize("seed", seeds(1, 12, first=1))
+def test_lost_packets_break_no_promise(seed: int) -> None:
+    plan = FaultPlan(groups=("lose_packets", "drop_large_packets", "crashes", "leaders"))
+    simulate(seed, settings=Settings(nodes=3 if seed % 2 else 5, fault_s=30, plan=plan))

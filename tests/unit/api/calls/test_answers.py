@@ -1,0 +1,90 @@
+"""A late copy of a call that has changed nothing changes nothing either."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from google.protobuf.message import Message
+
+from raftsched.client import LimitScope
+from raftsched.client.async_client import Client
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.limits import MINUTE_MS
+from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2, limit_pb2, limit_pb2_grpc
+from tests.unit.api.support import Api, refused, running_api
+
+GENERATED = f"auto.{'1' * 32}.{'0' * 32}"
+NIGHTLY = job_pb2.Job(name="nightly", handler="h", cron={"expression": "0 3 * * *"})
+NAME = {"name": "nightly"}
+
+
+async def reason_of(call: Any, request: Message) -> str:
+    async with refused() as error:
+        await call(request)
+    return error.reason
+
+
+async def create_nightly(api: Api) -> job_pb2.Job:
+    created: job_pb2.Job = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=NIGHTLY))).job
+    return created
+
+
+@pytest.mark.parametrize("request_id", [GENERATED, "mine"])
+@pytest.mark.parametrize("method", ["CancelJob", "DeleteJob", "PauseJob"])
+async def test_a_call_that_found_no_job_does_not_hit_a_later_one(api: Api, method: str, request_id: str) -> None:
+    call, request = getattr(api.jobs, method), getattr(job_pb2, f"{method}Request")(name=NAME, request_id=request_id)
+    assert await reason_of(call, request) == "JOB_NOT_FOUND"
+    job = await create_nightly(api)
+    assert await reason_of(call, request) == "JOB_NOT_FOUND"
+    assert (await api.jobs.GetJob(job_pb2.GetJobRequest(id=job.id))).job == job
+
+
+async def test_a_late_delete_spares_the_limit_that_was_set_since(api: Api, sdk: Client) -> None:
+    stub = limit_pb2_grpc.LimitServiceStub(api.channel)
+    delete = limit_pb2.DeleteLimitRequest(scope="LIMIT_SCOPE_QUEUE", name="q", request_id=GENERATED)
+    first = await reason_of(stub.DeleteLimit, delete)
+    await sdk.put_limit(LimitScope.QUEUE, "q", concurrency=1)
+    assert await reason_of(stub.DeleteLimit, delete) == first
+    assert [limit.name async for limit in sdk.limits()] == ["q"]
+
+
+async def test_a_late_apply_restores_no_resource_that_it_had_left_unchanged(api: Api) -> None:
+    stub = apply_pb2_grpc.ApplyServiceStub(api.channel)
+
+    def request(request_id: str, **concurrencies: int) -> apply_pb2.ApplyRequest:
+        limits = [{"scope": "LIMIT_SCOPE_QUEUE", "name": name, "concurrency": n} for name, n in concurrencies.items()]
+        return apply_pb2.ApplyRequest(limits=limits, application="app", prune=True, request_id=request_id)
+
+    await stub.Apply(request("first", a=1))
+    for request_id, wanted in (("late", {"a": 1, "b": 1}), ("later", {"a": 2, "b": 2, "c": 2})):
+        await stub.Apply(request(request_id, **wanted))
+    await stub.Apply(request("late", a=1, b=1))
+    check = await stub.Apply(request("check", a=2, b=2, c=2))
+    assert [result.outcome for result in check.results] == [apply_pb2.ENSURE_OUTCOME_UNCHANGED] * 3
+
+
+async def test_a_caller_may_repeat_its_own_id_after_removing_the_obstacle(api: Api) -> None:
+    own, generated = (job_pb2.TriggerJobRequest(name=NAME, request_id=one) for one in ("mine", GENERATED))
+    for request in (own, generated):
+        assert await reason_of(api.jobs.TriggerJob, request) == "JOB_NOT_FOUND"
+    await create_nightly(api)
+    assert (await api.jobs.TriggerJob(own)).execution_id
+    assert await reason_of(api.jobs.TriggerJob, generated) == "JOB_NOT_FOUND"
+
+
+async def test_a_refusal_is_forgotten_after_ten_minutes(api: Api) -> None:
+    pause = job_pb2.PauseJobRequest(name=NAME, request_id="mine")
+    await reason_of(api.jobs.PauseJob, pause)
+    await create_nightly(api)
+    api.core.now_ms += 11 * MINUTE_MS
+    api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100)))
+    assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
+
+
+async def test_level_6_remembers_no_refusal(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
+        pause = job_pb2.PauseJobRequest(name=NAME, request_id=GENERATED)
+        await reason_of(api.jobs.PauseJob, pause)
+        await create_nightly(api)
+        assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
