@@ -34,6 +34,9 @@ class LoopOnlyCore:
             session_ttl_ms=10_000,
             are_outcomes_awaited=lambda: True,
         )
+
+    async def read_barrier(self) -> int:
+        return 0
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1

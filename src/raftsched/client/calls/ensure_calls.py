@@ -67,7 +67,7 @@ class EnsureCalls(ClientPart):
     async def ensure_calendar(
         self, calendar: Calendar, *, dry_run: bool = False, request_id: str | None = None
     ) -> Ensured:
-        """Works like `put_calendar`, but reports the differences and writes nothing if there are none."""
+        """Works like `put_calendar`, but reports the differences and changes nothing if there are none."""
         message = calendar_message(calendar, self.namespace)
         request = build(
             apply_pb2.EnsureCalendarRequest,
@@ -78,7 +78,7 @@ class EnsureCalls(ClientPart):
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureCalendar, request)).result)
 
     async def ensure_limit(self, spec: LimitSpec, *, dry_run: bool = False, request_id: str | None = None) -> Ensured:
-        """Works like `put_limit`, but reports the differences and writes nothing if there are none."""
+        """Works like `put_limit`, but reports the differences and changes nothing if there are none."""
         require(spec, LimitSpec, "spec")
         with within("limit"):
             limit = _limit_message(spec)

@@ -45,7 +45,8 @@ async def test_an_application_is_created_kept_and_pruned(api: Api, sdk: Client) 
             submitted = api.core.submitted
             results = await sdk.apply(resources, application="shop", prune=True, dry_run=dry_run)
             assert [one.outcome for one in results] == [outcome] * 4
-            assert (api.core.submitted == submitted) == (dry_run or outcome == "UNCHANGED")
+            # Besides its changes, an apply records its answer.
+            assert api.core.submitted - submitted == (0 if dry_run else 1 if outcome == "UNCHANGED" else 5)
         if resources:
             assert (await sdk.get_by_name("n")).next_run_time.date() == START.date() + timedelta(days=1)
     assert [job.state async for job in sdk.list()] == ["CANCELLED"] * 4

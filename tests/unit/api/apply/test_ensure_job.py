@@ -54,7 +54,8 @@ async def test_only_a_schedule_change_moves_the_next_tick(api: Api, sdk: Client,
     run_all(api, 77)
     before, submitted = await sdk.get(created.id), api.core.submitted
     again = await sdk.ensure_job(spec)
-    assert (created.outcome, again.outcome, api.core.submitted) == ("CREATED", "UNCHANGED", submitted)
+    # The only command is the record of the answer.
+    assert (created.outcome, again.outcome, api.core.submitted) == ("CREATED", "UNCHANGED", submitted + 1)
     updated = await sdk.ensure_job(replace(spec, priority=3))
     assert (updated.id, differences(updated)) == (created.id, {"priority": ("", "3")})
     assert (updated.job.next_run_time, updated.job.end, updated.job.state) == (

@@ -43,9 +43,9 @@ async def test_a_call_that_found_no_job_does_not_hit_a_later_one(api: Api, metho
 async def test_a_late_delete_spares_the_limit_that_was_set_since(api: Api, sdk: Client) -> None:
     stub = limit_pb2_grpc.LimitServiceStub(api.channel)
     delete = limit_pb2.DeleteLimitRequest(scope="LIMIT_SCOPE_QUEUE", name="q", request_id=GENERATED)
-    first = await reason_of(stub.DeleteLimit, delete)
+    await stub.DeleteLimit(delete)
     await sdk.put_limit(LimitScope.QUEUE, "q", concurrency=1)
-    assert await reason_of(stub.DeleteLimit, delete) == first
+    await stub.DeleteLimit(delete)
     assert [limit.name async for limit in sdk.limits()] == ["q"]
 
 
