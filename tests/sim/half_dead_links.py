@@ -177,9 +177,8 @@ class HalfDeadLinks:
         self._run(12)
         if self._was_stopped or len(self._starts["long"]) > 1:
             raise Violation("the long job of a well-connected worker was stopped")
-        if problems := [
-            one.summary for node in self._simulation.nodes for one in node_problems(node.live.engine.view())
-        ]:
+        views = [node.live.engine.view() for node in self._simulation.nodes]
+        if problems := [one.summary for view in views for one in node_problems(view)]:
             raise Violation(f"problems remain after the fault: {problems}")
 
     def _add_worker(self, name: str, queues: list[str]) -> int:

@@ -34,15 +34,15 @@ class LoopOnlyCore:
             session_ttl_ms=10_000,
             are_outcomes_awaited=lambda: True,
         )
-
-    async def read_barrier(self) -> int:
-        return 0
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1
         self.was_suspended = False
         # The argument `is_heartbeat` of each call of `post_for_round`.
         self.posts: list[bool] = []
+
+    async def read_barrier(self) -> int:
+        return 0
 
     def was_suspended_lately(self) -> bool:
         return self.was_suspended

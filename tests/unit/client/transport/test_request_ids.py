@@ -36,8 +36,8 @@ def test_only_the_last_id_stays(name: str) -> None:
             ensure()
         cluster.advance(GRACE_MS / 1000 + 60)
         with cluster._node.core.store.read() as view:
-            # The other id is that of the first `ensure`.
-            assert view.entries(view.tables.idempotency) // 2 == 2
+            # Tasks have a generator of their own, whose last id stays beside that of the last `ensure`.
+            assert view.entries(view.tables.idempotency) // 2 == 1 + name.startswith("send")
 
 
 def test_a_refused_part_of_a_call_loses_no_release() -> None:
