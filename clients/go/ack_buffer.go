@@ -22,6 +22,8 @@ const (
 	// The oldest report counts as stalled after stalledAfter without progress. After it has given up reports, the worker
 	// says so for stalledShownFor, because its next large report will stall too.
 	stalledAfter, stalledShownFor = 30 * time.Second, 2 * time.Minute
+	// A report of this size may not fit into a packet.
+	largeReportBytes = 1000
 )
 
 // ackBuffer holds the reports that have yet to be sent. Sent reports stay in stream.unconfirmed until a node confirms
@@ -167,7 +169,7 @@ func (s *session) addReports(st *stream, queue *reportQueue, now time.Duration) 
 				}
 				s.sequence++
 				st.unconfirmed = append(st.unconfirmed, sentReports{s.sequence, reports, bytes, now})
-				st.addReport(reportMessage(s.sequence, reports), bytes)
+				st.addReport(reportMessage(s.sequence, reports), bytes, queue == &s.resends)
 			}
 		}
 		st.hasReports = true

@@ -12,6 +12,8 @@ const (
 	// An Ack with more results than this is sent in fragments.
 	maxWholeBytes      = 256 << 10
 	firstFragmentBytes = 32 << 10
+	// A message that must be repeated may have been too slow, and only the receipts of fragments show its progress.
+	maxWholeRepeatBytes = 64 << 10
 )
 
 // fragments holds the large messages of one stream, which travel in fragments (rule W49).
@@ -27,8 +29,8 @@ type fragments struct {
 }
 
 // addReport is like add, for an Ack or a Fail whose reports have this size.
-func (st *stream) addReport(message *pb.WorkerMessage, bytes int) {
-	if bytes <= maxWholeBytes || !st.usesFragments || message.GetAck() == nil {
+func (st *stream) addReport(message *pb.WorkerMessage, bytes int, isRepeat bool) {
+	if bytes <= maxWholeRepeatBytes || bytes <= maxWholeBytes && !isRepeat || !st.usesFragments || message.GetAck() == nil {
 		st.add(message)
 	} else if data, err := proto.Marshal(message); err != nil {
 		st.cancel(err)

@@ -69,8 +69,6 @@ func (s *session) warnClients() {
 		isTrusted := func(st *stream) bool { return st.address == address && st.usable() && !st.suspect }
 		if len(s.streams) > 0 && !s.closed && !slices.ContainsFunc(s.streams, isTrusted) {
 			avoidedUntil.Store(address, time.Now().Add(2*s.heartbeatInterval))
-		} else {
-			avoidedUntil.Delete(address)
 		}
 	}
 }

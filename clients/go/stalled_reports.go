@@ -34,10 +34,13 @@ func (s *session) watchReports(elapsed time.Duration) {
 		return
 	}
 	now := uptime()
+	// Small reports may only be stuck behind large ones.
+	isLarge := func(r *report) bool { return r.made <= now-stalledAfter && r.bytes() >= largeReportBytes }
+	hasLarge := slices.ContainsFunc(lists, func(list *[]*report) bool { return slices.ContainsFunc(*list, isLarge) })
 	var lost []*report
 	for _, list := range lists {
 		*list = slices.DeleteFunc(*list, func(r *report) bool {
-			isLost := r.made <= now-stalledAfter && (r.ended.IsZero() || !r.lease.startsOnce())
+			isLost := r.made <= now-stalledAfter && isLarge(r) == hasLarge && (r.ended.IsZero() || !r.lease.startsOnce())
 			if isLost {
 				lost = append(lost, r)
 			}
@@ -46,7 +49,7 @@ func (s *session) watchReports(elapsed time.Duration) {
 	}
 	if len(lost) > 0 {
 		s.Logger.Error("reports do not reach the cluster, though heartbeats do, and are given up", "count", len(lost))
-		s.stalledUntil = now + stalledShownFor
+		s.stalledUntil, s.oldestWaited = now+stalledShownFor, 0
 		s.giveUp(slices.DeleteFunc(lost, func(r *report) bool { return r.ended.IsZero() }))
 	}
 }

@@ -111,7 +111,7 @@ class HalfDeadLinks:
 
     def leader_drops_large_packets(self) -> None:
         self._payload = _LARGE
-        self._network.drops_large.update(self._links_of(self._leader()))
+        self._network.drop_large_packets(self._links_of(self._leader()))
         self._run(12)
 
     def dead_link_between_followers(self) -> None:
@@ -119,7 +119,7 @@ class HalfDeadLinks:
         if self._rng.random() < 0.5:
             self._network.cut([(one, other)])
         else:
-            self._network.drops_large.add((one, other))
+            self._network.drop_large_packets([(one, other)])
         self._run(12)
         for node in self._simulation.nodes:
             if not any(node_problems(node.live.engine.view())):
@@ -127,7 +127,7 @@ class HalfDeadLinks:
 
     def results_never_arrive(self) -> None:
         """A worker behind a wrong MTU gets a job, and only then is there another worker for it."""
-        self._network.drops_large.update(self._links_of(self._add_worker("far", ["reports"])))
+        self._network.drop_large_packets(self._links_of(self._add_worker("far", ["reports"])))
         self._application.result("create", _send("report", queue="reports"))
         self._simulation.until(10 * SECOND_US, lambda: self._starts["report"], "the report has started")
         self._add_worker("other", ["reports"])

@@ -56,14 +56,18 @@ def poor_links(peers: Sequence[PeerView]) -> set[tuple[int, int]]:
     return {(min(one.node_id, to), max(one.node_id, to)) for one in reporting for to in one.poor_links & voters}
 
 
-def link_faults(peers: Sequence[PeerView]) -> dict[tuple[int, int], str]:
-    """Returns a sentence for each poor link. A node that is down explains its links, so those are left out."""
+def link_faults(peers: Sequence[PeerView]) -> list[tuple[int, str]]:
+    """Returns for each poor link the end that has more such links, and a sentence.
+
+    A node that is down explains its links, so those are left out.
+    """
     down = {peer.node_id for peer in peers if peer.is_down}
-    return {
-        (one, other): f"The link between node {one} and node {other} is down, or loses packets."
-        for one, other in sorted(poor_links(peers))
-        if down.isdisjoint((one, other))
-    }
+    links = sorted(link for link in poor_links(peers) if down.isdisjoint(link))
+    ends = [node for link in links for node in link]
+    return [
+        (max(one, other, key=ends.count), f"The link between node {one} and node {other} is down, or loses packets.")
+        for one, other in links
+    ]
 
 
 @dataclass(frozen=True, slots=True)

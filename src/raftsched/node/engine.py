@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from raftsched.common.version import VERSION
 from raftsched.dispatch.bulk_loop import BulkLoop
-from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.dispatch.cluster_view import ClusterView, PeerView
 from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.eviction_loop import EvictionLoop
 from raftsched.dispatch.fire_loop import FireLoop, let_create_fire
@@ -342,7 +342,7 @@ class Engine:
         if self._notes.note_own_links(self._links.lossy, self.replica.membership.members, now_s):
             self._reports.report_at_once()
         if self._notes.has_poor_links() and self._links.may_yield(now_s):
-            self._links.yield_if_poorly_connected(self.view().peers, now_s)
+            self._links.yield_if_poorly_connected(self._peer_views(), now_s)
         return wait_s
 
     def _deferred_timers(self, now_s: float) -> Deferred:
@@ -561,7 +561,6 @@ class Engine:
         return report_pb2.NodeReport(
             poor_links=sorted(self._notes.own_poor_links),
             settings=self._notes.settings[self._config.node_id],
-            padding=self._notes.padding_for(node_id, self.replica.leader_id, now_s),
             applied_index=self.machine.applied_index,
             state_digest=self.machine.digest,
             worker_credit=min(self._dispatch_capacity, MAX_REPORTED_CREDIT),
@@ -661,7 +660,6 @@ class Engine:
     def view(self) -> ClusterView:
         """Returns this node's current view of the cluster."""
         replica, machine = self.replica, self.machine
-        credentials = self.credential_status()
         return ClusterView(
             node_id=self._config.node_id,
             leader_id=replica.leader_id,
@@ -672,9 +670,7 @@ class Engine:
             first_log_index=replica.first_log_index,
             digest=machine.digest.hex(),
             now_ms=machine.now_ms,
-            peers=self._notes.views(
-                replica, own_ports(self._config, credentials), credentials.secret_ids, self.clock.monotonic()
-            ),
+            peers=self._peer_views(),
             overload_slots=self._notes.overload_slots(self.rounds.planner.worker_slots, self.clock.monotonic()),
             health=self.health,
             cluster_id=self._config.cluster_id,
@@ -690,6 +686,11 @@ class Engine:
             waits_for=tuple(sorted(replica.waits_for | replica.election_waits_for)),
             has_cluster_state=replica.has_cluster_state,
         )
+
+    def _peer_views(self) -> tuple[PeerView, ...]:
+        credentials = self.credential_status()
+        ports = own_ports(self._config, credentials)
+        return self._notes.views(self.replica, ports, credentials.secret_ids, self.clock.monotonic())
 
     def _warnings(self) -> tuple[str, ...]:
         is_open = self.machine.access.mode != ACCESS_MODE_ENFORCE

@@ -23,9 +23,6 @@ WITHOUT_LEADER_EVERY_S = 0.1
 # A due report waits this long for another message to the same node, and is then sent alone.
 PIGGYBACK_WAIT_S = 0.5
 
-# Makes a report larger than a packet.
-_PADDING = bytes(1_500)
-
 _AT_ONCE_S = float("-inf")
 
 # A peer that has not reported for this long loses its shards to the other nodes.
@@ -216,17 +213,6 @@ class PeerNotes:
         if poor != own.poor_links:
             notes[self._node_id] = own._replace(poor_links=poor)
         return poor != own.poor_links
-
-    def padding_for(self, member: int, leader: int | None, now_s: float) -> bytes:
-        """Returns `NodeReport.padding`, which tests whether the link to the member carries large packets.
-
-        Followers send each other nothing large, so a wrong MTU would stay hidden until one of them leads. A failed test
-        blocks its link for a while, so the leader tests its own only when another member has just fallen silent.
-        """
-        if leader != self._node_id:
-            return b"" if leader in (None, member) else _PADDING
-        ages_s = (now_s - note.reported_s for node, note in self._notes.items() if node != member)
-        return _PADDING if any(2 * WITH_LEADER_EVERY_S < age_s <= SILENT_AFTER_S for age_s in ages_s) else b""
 
     def has_poor_links(self) -> bool:
         return any(note.poor_links for note in self._notes.values())

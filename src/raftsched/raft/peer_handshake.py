@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hmac import compare_digest
 
+from raftsched.common import system
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.peer_auth import PREAMBLE_BYTES, SECRET_PREFIX, PeerAuth
 from raftsched.raft.peer_connection import HANDSHAKE_TIMEOUT_S, PeerConnection, peer_address
@@ -27,6 +28,10 @@ FIRST_BACKOFF_S, BACKOFF_FACTOR, LONGEST_BACKOFF_S = 0.1, 1.1, 1.0
 # TCP repeats a lost first packet after a second, and later still. So a dial starts over when the next one is due,
 # unless it has waited less than this, or than four times as long as the last successful one.
 _LEAST_CONNECT_S = 0.25
+# While a peer is connected, its path is probed this often. A probe waits for two retransmissions of its data, which is
+# larger than a packet and is no handshake, so that the peer just closes the connection.
+PROBE_EVERY_S, PROBE_WAIT_S = 2.0, 0.7
+_PROBE = b"\xff" * 2_000
 # The most inbound handshakes in progress. A real node finishes its handshake at once, so the oldest one is the least
 # likely to be a node's, and is dropped at the limit.
 MAX_PENDING_HANDSHAKES = 64
@@ -62,6 +67,8 @@ class PeerDialer:
         self._on_response = on_response
         self._logged_problem = ""
         self._connect_s = _LEAST_CONNECT_S
+        # What the latest probe has found. Any thread may read it.
+        self.drops_large_packets = False
         self._is_stopped = threading.Event()
         # One item for each call of `dial`: the seconds to wait before the first attempt. None stops the thread.
         self._dial_delays: queue.SimpleQueue[float | None] = queue.SimpleQueue()
@@ -76,16 +83,24 @@ class PeerDialer:
         self._dial_delays.put(None)
 
     def _run(self) -> None:
-        while (wait_s := self._dial_delays.get()) is not None:
+        while (wait_s := self._probe_until_dial()) is not None:
             backoff_s = FIRST_BACKOFF_S
             while not self._is_stopped.wait(wait_s):
                 next_s = time.monotonic() + backoff_s
+                within_s = max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s)
                 try:
-                    if self._try_once(max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s)):
+                    if self._try_once(within_s if backoff_s < LONGEST_BACKOFF_S else HANDSHAKE_TIMEOUT_S):
                         break
                 except _DIAL_ERRORS as error:
                     self._log_problem(str(error))
                 wait_s, backoff_s = next_s - time.monotonic(), min(BACKOFF_FACTOR * backoff_s, LONGEST_BACKOFF_S)
+
+    def _probe_until_dial(self) -> float | None:
+        """Returns the next item of `_dial_delays`."""
+        while True:
+            with suppress(queue.Empty):
+                return self._dial_delays.get(timeout=PROBE_EVERY_S)
+            self.drops_large_packets = _drops_large_packets(self._address)
 
     def _try_once(self, connect_within_s: float) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
@@ -227,6 +242,23 @@ class PeerListener:
             if compare_digest(auth.preamble, preamble):
                 return auth
         raise ConnectionError("the peer has none of this node's cluster secrets")
+
+
+def _drops_large_packets(address: tuple[str, int]) -> bool:
+    """Whether a connection opens, but then carries no full packet, as behind a wrong MTU.
+
+    An idle cluster sends nothing that large, so the fault would stay hidden until the link is needed. The probe has a
+    connection of its own, because it would block Raft's, on which small messages still pass.
+    """
+    # Any other failure shows on Raft's connection too.
+    with suppress(*_DIAL_ERRORS), connect(address, PROBE_WAIT_S) as probe:
+        probe.settimeout(PROBE_WAIT_S)
+        probe.sendall(_PROBE)
+        try:
+            probe.recv(1)
+        except TimeoutError:
+            return bool(system.retransmissions(probe))
+    return False
 
 
 def connect(address: tuple[str, int], within_s: float = HANDSHAKE_TIMEOUT_S) -> socket.socket:

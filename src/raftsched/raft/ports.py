@@ -195,6 +195,10 @@ class PeerTransport(Transport):  # type: ignore[misc]
         """Returns the peers to which TCP waits for a retransmission. Replaces a connection that has waited too long."""
         return frozenset()
 
+    def peers_behind_wrong_mtu(self) -> Set[int]:
+        """Returns the peers to which small packets get through, but not large ones."""
+        return frozenset()
+
     def send_report(self, peer: int) -> bool:
         """Queues a message that carries only the report from `report_for`. Returns the result of `send`."""
         return self.send(PeerNode(peer), peer_pb2.PeerMessage())

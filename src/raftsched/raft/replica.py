@@ -246,9 +246,9 @@ class Replica:
         self._leadership_transfer.step_down()
 
     def yield_to(self, successor: int) -> None:
-        """Steps down, asks `successor` to campaign, and leaves the next few elections to the others."""
+        """Steps down, asks `successor` to campaign, and leaves the next two elections to the others."""
         self._leadership_transfer.step_down(successor)
-        self._elections.abstains_until_s = self._clock.monotonic() + 3 * self._config.election_timeout_max_ms / 1000
+        self._elections.abstains_until_s = self._clock.monotonic() + 2 * self._config.election_timeout_max_ms / 1000
 
     def set_lossy_peers(self, peers: frozenset[int]) -> None:
         """Names the peers whose links lose packets. If the leader is one, this node votes for other candidates."""

@@ -242,6 +242,9 @@ class TcpPeers(PeerTransport):
                     self._reconnect(outbound, "its data is not acknowledged")
         return stalled
 
+    def peers_behind_wrong_mtu(self) -> set[int]:
+        return {number for number, outbound in self._outbound.items() if outbound.dialer.drops_large_packets}
+
     def flush(self) -> None:
         while self._unflushed:
             self._flush_outbound(self._unflushed.pop())

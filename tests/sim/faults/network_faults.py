@@ -118,7 +118,7 @@ class NetworkFaults:
         return True
 
     def drop_large_packets(self) -> bool:
-        self._network.drops_large.update(self._between({self._rng.choice(self._everyone)}, set(self._everyone)))
+        self._network.drop_large_packets(self._between({self._rng.choice(self._everyone)}, set(self._everyone)))
         self._later((1.0, 20.0), self._network.deliver_all_packets)
         return True
 

@@ -149,9 +149,9 @@ class Network:
         self.cuts: set[tuple[int, int]] = set()
         # The (from, to) pairs for which connections are refused, as by a firewall in front of a port.
         self.refused: set[tuple[int, int]] = set()
-        # The share of packets that each of these directions loses, and the directions that lose all full packets.
+        # The share of packets that each of these directions loses, and since when those lose all full packets.
         self.loss: dict[tuple[int, int], float] = {}
-        self.drops_large: set[tuple[int, int]] = set()
+        self.drops_large: dict[tuple[int, int], int] = {}
         self.latency_us = FAST_US
         self._slow: dict[tuple[int, int], tuple[int, int]] = {}
         # The open connections, oldest first.
@@ -171,6 +171,9 @@ class Network:
         if (source, to) in self.drops_large and isinstance(message, bytes) and len(message) > PACKET_BYTES:
             return True
         return (source, to) in self.loss and self.rng.random() < self.loss[source, to]
+
+    def drop_large_packets(self, directions: Iterable[tuple[int, int]]) -> None:
+        self.drops_large = dict.fromkeys(directions, self.timeline.now_us) | self.drops_large
 
     def deliver_all_packets(self) -> None:
         self.loss.clear()

@@ -13,6 +13,7 @@ from tests.sim.world.timeline import SECOND_US
 
 FIRST_BACKOFF_US = round(peer_handshake.FIRST_BACKOFF_S * SECOND_US)
 LONGEST_BACKOFF_US = round(peer_handshake.LONGEST_BACKOFF_S * SECOND_US)
+PROBED_WITHIN_US = round((peer_handshake.PROBE_EVERY_S + peer_handshake.PROBE_WAIT_S) * SECOND_US)
 
 
 class SimPeers(PeerTransport):
@@ -176,6 +177,16 @@ class SimPeers(PeerTransport):
             if (connection := self._out[number]).retransmissions[number] >= LOST_AFTER_RETRANSMISSIONS:
                 connection.break_off()
         return stalled
+
+    def peers_behind_wrong_mtu(self) -> set[int]:
+        """Knows of a fault as late as the real probes do at worst."""
+        known_us = self._network.timeline.now_us - PROBED_WITHIN_US
+        faults = self._network.drops_large.items()
+        return {
+            to
+            for (source, to), since_us in faults
+            if source == self.node_id and to in self._members and since_us <= known_us
+        }
 
     def flush(self) -> None:
         batch, self._send_buffer = self._send_buffer, []

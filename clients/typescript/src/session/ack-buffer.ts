@@ -2,7 +2,7 @@
 
 import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
-import { MAX_WHOLE_BYTES } from "./fragments.js";
+import { MAX_WHOLE_BYTES, MAX_WHOLE_REPEAT_BYTES } from "./fragments.js";
 import type { Lease } from "./held.js";
 import { messageOf, type Report, sizeOf } from "./reports.js";
 import { type Stream, streamAfter } from "./stream.js";
@@ -22,6 +22,8 @@ const CONFIRM_WAIT_MS = 1_000;
 const DEADLINE_MARGIN_MS = 250;
 /** The oldest report counts as stalled after this long without progress. */
 const STALLED_AFTER_MS = 30_000;
+/** A report of this size may not fit into a packet. */
+const LARGE_BYTES = 1_000;
 /** After it has given up reports, the worker says so for this long, because its next large report will stall too. */
 const STALLED_SHOWN_MS = 120_000;
 
@@ -108,15 +110,17 @@ export class AckBuffer {
     this.#seenMs = new Map(seen.sort(([, one], [, other]) => one - other));
     this.#waitedMs = oldest && this.#seenMs.has(oldest) ? this.#waitedMs + elapsedMs : 0;
     if (this.#waitedMs < STALLED_AFTER_MS) return [];
-    const lost = seen.filter(([report, sinceMs]) => sinceMs <= now - STALLED_AFTER_MS && !isNeeded(report));
+    const old = seen.filter(([, sinceMs]) => sinceMs <= now - STALLED_AFTER_MS).map(([report]) => report);
+    // Small reports may only be stuck behind large ones.
+    const large = old.filter((report) => sizeOf(report) >= LARGE_BYTES);
+    const lost = (large.length ? large : old).filter((report) => !isNeeded(report));
     if (!lost.length) return [];
-    this.#gaveUpMs = now;
-    for (const [report] of lost) this.#seenMs.delete(report);
-    this.#waitedMs = this.#seenMs.has(oldest as Report) ? this.#waitedMs : 0;
+    [this.#gaveUpMs, this.#waitedMs] = [now, 0];
+    for (const report of lost) this.#seenMs.delete(report);
     const isKept = (report: Report) => this.#seenMs.has(report);
     for (const sent of this.#unconfirmed.values()) sent.reports = sent.reports.filter(isKept);
     for (const queue of [this.#resends, this.#unsent]) queue.keepOnly(isKept);
-    return lost.map(([report]) => report);
+    return lost;
   }
 
   /** Call it when the node has sent a receipt for a fragment, and so is still working on a message. */
@@ -232,7 +236,8 @@ export class AckBuffer {
         const bytes = reports.reduce((sum, report) => sum + sizeOf(report), 0);
         this.#unconfirmed.set(++this.#sequence, { reports, bytes, stream, sentMs: nowMs() });
         const message = messageOf(this.#sequence, reports);
-        if (bytes > MAX_WHOLE_BYTES && stream.usesFragments && !reports[0]?.failure) stream.sendInFragments(message);
+        const wholeBytes = queue === this.#resends ? MAX_WHOLE_REPEAT_BYTES : MAX_WHOLE_BYTES;
+        if (bytes > wholeBytes && stream.usesFragments && !reports[0]?.failure) stream.sendInFragments(message);
         else stream.add(message);
       }
       hasAdded = true;

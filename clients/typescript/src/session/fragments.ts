@@ -4,6 +4,8 @@ import type { Fragment } from "../gen/raftsched/v1/worker_pb.js";
 
 /** An Ack with more results than this is sent in fragments. */
 export const MAX_WHOLE_BYTES = 256 << 10;
+/** A message that must be repeated may have been too slow, and only the receipts of fragments show its progress. */
+export const MAX_WHOLE_REPEAT_BYTES = 64 << 10;
 const FIRST_BYTES = 32 << 10;
 
 export class Fragments {

@@ -11,15 +11,15 @@ from typing import Any
 
 from raftsched.api.access.guard import Behaviour
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.request_ids import short_lived_id
 from raftsched.api.core_gate import CoreGate
-from raftsched.internal.v1.command_pb2 import CallError, Command, RecordAnswer
+from raftsched.internal.v1.command_pb2 import Command, RecordAnswer
 from raftsched.model import levels
 from raftsched.model.errors import Code, RaftschedError
+from raftsched.state.rules.requests.answers import call_error
 from raftsched.state.rules.requests.generated_ids import tags_of
 
-# A late copy of these calls can only add jobs or messages, and ChangeSchedules stores its id even for an absent name.
-_UNDOES_NOTHING = re.compile(r"/(Create|BatchCreate|Publish|ChangeSchedules)")
+# The state machine itself records these calls when they change nothing. Broadcasts are not replicated.
+_NEEDS_NO_RECORD = re.compile(r"/((Batch)?CreateJob|CreateWorkflow|ChangeSchedules|PublishBroadcasts)")
 _APPLIES = "/raftsched.v1.ApplyService/"
 # The refusals that a later call can lift. Any other one is either permanent, or asks for a retry.
 _REFUSED_BY_STATE = frozenset({Code.NOT_FOUND, Code.ALREADY_EXISTS, Code.FAILED_PRECONDITION})
@@ -29,7 +29,7 @@ _UNDOING = re.compile(r"/(Cancel|Delete|Pause|Resume|Revoke)")
 
 def may_undo(method: str) -> bool:
     """Whether the calls of a unary method must pass `answer_once`."""
-    return not _UNDOES_NOTHING.search(method)
+    return not _NEEDS_NO_RECORD.search(method)
 
 
 async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
@@ -39,20 +39,15 @@ async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request
     # Services change their requests, for example by replacing names with ids.
     request_id, digest = request.request_id, hashlib.sha256(method.encode())
     digest.update(request.SerializeToString(deterministic=True))
-    answer = RecordAnswer(call=digest.digest()[:16], request_id=request_id)
-    context.call_digest = answer.call  # type: ignore[attr-defined]
+    call = context.call_digest = digest.digest()[:16]  # type: ignore[attr-defined]
     try:
         response = await behaviour(request, context)
     except RaftschedError as error:
         if _is_final(error, method, request_id):
-            answer.request_id = short_lived_id()
-            answer.refusal.CopyFrom(
-                CallError(reason=error.reason, message=error.message, field=error.field, metadata=error.metadata)
-            )
-            await _record(gate, answer, context)
+            await _record(gate, RecordAnswer(call=call, refusal=call_error(error)), context)
         raise
     if method.startswith(_APPLIES):
-        await _record(gate, answer, context)
+        await _record(gate, RecordAnswer(call=call, request_id=request_id), context)
     return response
 
 

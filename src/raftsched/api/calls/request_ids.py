@@ -19,14 +19,11 @@ def key_of(request: Any) -> str:
     """Returns the request's `request_id`, or a random key if it has none.
 
     Even then a key is needed: the node proposes a command again if its result is late, and the command must take effect
-    only once.
+    only once. No caller can repeat that key, so it releases itself (state/rules/requests/generated_ids.py).
     """
     request_id: str = request.request_id
-    return request_id if request_id or request.HasField("request_id") else short_lived_id()
-
-
-def short_lived_id() -> str:
-    """Returns a new id that releases itself, and so is kept for ten minutes (state/rules/requests/generated_ids.py)."""
+    if request_id or request.HasField("request_id"):
+        return request_id
     tag = uuid.uuid4().hex
     return f"auto.{tag}.{tag}"
 

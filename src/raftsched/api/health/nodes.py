@@ -53,7 +53,7 @@ def _other_problems(known: ClusterView) -> Iterator[HealthProblem]:
         for peer in known.peers:
             if peer.node_id != known.node_id and (found := _peer_problem(peer, known.node_id)):
                 yield found
-        for (node, _), summary in link_faults(known.peers).items():
+        for node, summary in link_faults(known.peers):
             yield problem("LINK", summary, _REPAIR_LINK, node=node)
         if nodes := overloaded_nodes(known):
             slowest = max(nodes, key=lambda node: node.worker_delay_ms).node_id

@@ -45,7 +45,7 @@ def _describe_stalled(row: rows.SessionRow) -> HealthProblem:
     return problem(
         "WORKER_STALLED",
         f"The heartbeats of the worker {row.worker} arrive, but some of its results do not.",
-        "Check the MTU, and the size limits of any proxy, between that worker and the nodes.",
+        "Check the MTU, the bandwidth and any proxy's size limit between that worker and the nodes.",
         "queue workers",
         worker=row.worker,
     )

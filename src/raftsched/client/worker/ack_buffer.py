@@ -24,7 +24,7 @@ from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.failures import LAPSE_REPORT
 from raftsched.client.worker.fragments import MAX_WHOLE_BYTES
 from raftsched.client.worker.leases import HeldLeaseBlock
-from raftsched.client.worker.stalled_reports import STALLED_AFTER_S, ReportWatch
+from raftsched.client.worker.stalled_reports import LARGE_BYTES, STALLED_AFTER_S, ReportWatch
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import worker_pb2
 
@@ -69,7 +69,7 @@ _DELAY_FRACTION = 0.2
 class Route(Protocol):
     """A stream to a node, as seen by code that only sends on it."""
 
-    def send(self, message: worker_pb2.WorkerMessage) -> None:
+    def send(self, message: worker_pb2.WorkerMessage, *, is_repeat: bool = False) -> None:
         """Queues the message without blocking. The caller may change the message afterwards."""
 
 
@@ -411,10 +411,13 @@ class AckBuffer:
         if not self.stalls.on_renewed(oldest_s, elapsed_s):
             return
         now_s = time.monotonic()
+        old = [one for one in (*self._sent.values(), *self._waiting) if one.made_s <= now_s - STALLED_AFTER_S]
+        # Small reports may only be stuck behind large ones.
+        least_bytes = LARGE_BYTES if any(one.size_bytes >= LARGE_BYTES for one in old) else 0
 
         def is_lost(one: _ResultMessage) -> bool:
             is_needed = one.response is not None or any(block.has_at_most_once for block, _ in one.blocks)
-            return one.made_s <= now_s - STALLED_AFTER_S and not is_needed
+            return one.made_s <= now_s - STALLED_AFTER_S and one.size_bytes >= least_bytes and not is_needed
 
         lost = [*filter(is_lost, self._waiting)]
         self._waiting = deque(filterfalse(is_lost, self._waiting))
@@ -655,10 +658,10 @@ class AckBuffer:
         getattr(sent.message, sent.message.WhichOneof("message") or "").sequence = self._sequence
         self._sent[self._sequence] = sent
         self._window.sent(sent.size_bytes)
-        sent.route = route
+        is_repeat, sent.route = sent.route is not None, route
         sent.sent_s = time.monotonic()
         sent.overdue_at_s = sent.sent_s + sent.timeout_s
-        route.send(sent.message)
+        route.send(sent.message, is_repeat=is_repeat)
         return True
 
     def _resend(self, sequences: list[int]) -> None:

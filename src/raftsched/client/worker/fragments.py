@@ -6,6 +6,8 @@ from raftsched.v1 import worker_pb2
 
 # A larger Ack is sent in fragments.
 MAX_WHOLE_BYTES = 256 * 1024
+# A message that must be repeated may have been too slow, and only the receipts of fragments show its progress.
+MAX_WHOLE_REPEAT_BYTES = 64 * 1024
 _FIRST_BYTES = 32 * 1024
 
 

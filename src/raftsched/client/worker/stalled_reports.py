@@ -4,6 +4,8 @@ import math
 
 # The oldest report counts as stalled after this long without progress.
 STALLED_AFTER_S = 30.0
+# A report of this size may not fit into a packet.
+LARGE_BYTES = 1_000
 # After it has given up reports, the worker says so for this long, because its next large report will stall too.
 _SHOWN_FOR_S = 120.0
 
@@ -27,7 +29,7 @@ class ReportWatch:
         self._waited_s = 0.0
 
     def on_gave_up(self, now_s: float) -> None:
-        self._gave_up_s = now_s
+        self._gave_up_s, self._waited_s = now_s, 0.0
 
     def is_stalled(self, now_s: float) -> bool:
         """The value of `Heartbeat.is_stalled`."""

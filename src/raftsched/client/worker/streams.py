@@ -27,7 +27,7 @@ from raftsched.client.transport.stubs import Metadata
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import StreamCredit
 from raftsched.client.worker.exchanges import Pace, take_exchange
-from raftsched.client.worker.fragments import MAX_WHOLE_BYTES, Fragments
+from raftsched.client.worker.fragments import MAX_WHOLE_BYTES, MAX_WHOLE_REPEAT_BYTES, Fragments
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
@@ -165,10 +165,11 @@ class NodeStream:
         """Whether the stream is only waiting for the node's last responses."""
         return self._welcomed and self._half_closed
 
-    def send(self, message: worker_pb2.WorkerMessage) -> None:
+    def send(self, message: worker_pb2.WorkerMessage, *, is_repeat: bool = False) -> None:
         """Queues a serialized copy of the message, so the caller may change the message afterwards."""
         kind = message.WhichOneof("message") or ""
-        if len(data := message.SerializeToString()) > MAX_WHOLE_BYTES and kind == "ack" and self._uses_fragments:
+        whole_bytes = MAX_WHOLE_REPEAT_BYTES if is_repeat else MAX_WHOLE_BYTES
+        if len(data := message.SerializeToString()) > whole_bytes and kind == "ack" and self._uses_fragments:
             self.fragments.unsent.append(memoryview(data))
             self._send_fragment()
             return

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from raftsched.v1 import cluster_pb2 as raftsched_dot_v1_dot_cluster__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"raftsched/internal/v1/report.proto\x12\x15raftsched.internal.v1\x1a\x1araftsched/v1/cluster.proto\"\xa8\x05\n\nNodeReport\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x14\n\x0cstate_digest\x18\x02 \x01(\x0c\x12\x15\n\rworker_credit\x18\x03 \x01(\x04\x12\x0f\n\x07wall_ms\x18\x04 \x01(\x03\x12\x31\n\x08verified\x18\x05 \x01(\x0b\x32\x1f.raftsched.internal.v1.Verified\x12\x1c\n\x0flow_space_bytes\x18\x06 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x08http_url\x18\x0c \x01(\t\x12\x0e\n\x06health\x18\r \x01(\r\x12&\n\x05ports\x18\x0e \x01(\x0b\x32\x17.raftsched.v1.NodePorts\x12\x12\n\nsecret_ids\x18\x0f \x03(\x0c\x12\x17\n\x0fworker_delay_ms\x18\x10 \x01(\x04\x12\x15\n\ris_overloaded\x18\x11 \x01(\x08\x12\x38\n\x0cworker_slots\x18\x12 \x01(\x0b\x32\".raftsched.internal.v1.WorkerSlots\x12\x18\n\x10snapshot_problem\x18\x19 \x01(\t\x12\x30\n\x04\x64isk\x18\x14 \x01(\x0b\x32\".raftsched.internal.v1.DiskOutlook\x12\x33\n\x06\x62udget\x18\x15 \x01(\x0b\x32#.raftsched.internal.v1.BudgetStatus\x12\x1b\n\x0eheadroom_bytes\x18\x1e \x01(\x12H\x01\x88\x01\x01\x12\x18\n\x10is_disk_critical\x18\x1f \x01(\x08\x12\x16\n\x0e\x61waits_results\x18  \x01(\x08\x12\x12\n\npoor_links\x18! \x03(\r\x12\x10\n\x08settings\x18\" \x01(\t\x12\x0f\n\x07padding\x18# \x01(\x0c\x42\x12\n\x10_low_space_bytesB\x11\n\x0f_headroom_bytes\"\x98\x01\n\x0bWorkerSlots\x12\x43\n\tmost_free\x18\x01 \x03(\x0b\x32\x30.raftsched.internal.v1.WorkerSlots.MostFreeEntry\x12\x13\n\x0bprefetching\x18\x02 \x03(\x04\x1a/\n\rMostFreeEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x8a\x02\n\x0b\x44iskOutlook\x12\x12\n\ndisk_bytes\x18\x01 \x01(\x04\x12\x13\n\x0bstate_bytes\x18\x02 \x01(\x04\x12\x12\n\nroom_bytes\x18\x03 \x01(\x04\x12\x15\n\rbytes_per_day\x18\x04 \x01(\x04\x12\x13\n\x0bobserved_ms\x18\x05 \x01(\x03\x12\x17\n\nfull_in_ms\x18\x06 \x01(\x03H\x00\x88\x01\x01\x12\x16\n\x0e\x66itting_age_ms\x18\x07 \x01(\x03\x12!\n\x19\x66itting_request_id_age_ms\x18\x08 \x01(\x03\x12\x1c\n\x14\x66itting_audit_age_ms\x18\t \x01(\x03\x12\x11\n\tis_urgent\x18\n \x01(\x08\x42\r\n\x0b_full_in_ms\"\x85\x01\n\x0c\x42udgetStatus\x12\x14\n\x0c\x62udget_bytes\x18\x01 \x01(\x04\x12\x10\n\x08is_unmet\x18\x02 \x01(\x08\x12\x14\n\x0cis_exhausted\x18\x03 \x01(\x08\x12\x12\n\nmin_age_ms\x18\x04 \x01(\x03\x12\x12\n\nmax_age_ms\x18\x05 \x01(\x03\x12\x0f\n\x07warning\x18\x06 \x01(\t\"/\n\x08Verified\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x14\n\x0c\x63ontent_hash\x18\x02 \x01(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"raftsched/internal/v1/report.proto\x12\x15raftsched.internal.v1\x1a\x1araftsched/v1/cluster.proto\"\x97\x05\n\nNodeReport\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x14\n\x0cstate_digest\x18\x02 \x01(\x0c\x12\x15\n\rworker_credit\x18\x03 \x01(\x04\x12\x0f\n\x07wall_ms\x18\x04 \x01(\x03\x12\x31\n\x08verified\x18\x05 \x01(\x0b\x32\x1f.raftsched.internal.v1.Verified\x12\x1c\n\x0flow_space_bytes\x18\x06 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x08http_url\x18\x0c \x01(\t\x12\x0e\n\x06health\x18\r \x01(\r\x12&\n\x05ports\x18\x0e \x01(\x0b\x32\x17.raftsched.v1.NodePorts\x12\x12\n\nsecret_ids\x18\x0f \x03(\x0c\x12\x17\n\x0fworker_delay_ms\x18\x10 \x01(\x04\x12\x15\n\ris_overloaded\x18\x11 \x01(\x08\x12\x38\n\x0cworker_slots\x18\x12 \x01(\x0b\x32\".raftsched.internal.v1.WorkerSlots\x12\x18\n\x10snapshot_problem\x18\x19 \x01(\t\x12\x30\n\x04\x64isk\x18\x14 \x01(\x0b\x32\".raftsched.internal.v1.DiskOutlook\x12\x33\n\x06\x62udget\x18\x15 \x01(\x0b\x32#.raftsched.internal.v1.BudgetStatus\x12\x1b\n\x0eheadroom_bytes\x18\x1e \x01(\x12H\x01\x88\x01\x01\x12\x18\n\x10is_disk_critical\x18\x1f \x01(\x08\x12\x16\n\x0e\x61waits_results\x18  \x01(\x08\x12\x12\n\npoor_links\x18! \x03(\r\x12\x10\n\x08settings\x18\" \x01(\tB\x12\n\x10_low_space_bytesB\x11\n\x0f_headroom_bytes\"\x98\x01\n\x0bWorkerSlots\x12\x43\n\tmost_free\x18\x01 \x03(\x0b\x32\x30.raftsched.internal.v1.WorkerSlots.MostFreeEntry\x12\x13\n\x0bprefetching\x18\x02 \x03(\x04\x1a/\n\rMostFreeEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x8a\x02\n\x0b\x44iskOutlook\x12\x12\n\ndisk_bytes\x18\x01 \x01(\x04\x12\x13\n\x0bstate_bytes\x18\x02 \x01(\x04\x12\x12\n\nroom_bytes\x18\x03 \x01(\x04\x12\x15\n\rbytes_per_day\x18\x04 \x01(\x04\x12\x13\n\x0bobserved_ms\x18\x05 \x01(\x03\x12\x17\n\nfull_in_ms\x18\x06 \x01(\x03H\x00\x88\x01\x01\x12\x16\n\x0e\x66itting_age_ms\x18\x07 \x01(\x03\x12!\n\x19\x66itting_request_id_age_ms\x18\x08 \x01(\x03\x12\x1c\n\x14\x66itting_audit_age_ms\x18\t \x01(\x03\x12\x11\n\tis_urgent\x18\n \x01(\x08\x42\r\n\x0b_full_in_ms\"\x85\x01\n\x0c\x42udgetStatus\x12\x14\n\x0c\x62udget_bytes\x18\x01 \x01(\x04\x12\x10\n\x08is_unmet\x18\x02 \x01(\x08\x12\x14\n\x0cis_exhausted\x18\x03 \x01(\x08\x12\x12\n\nmin_age_ms\x18\x04 \x01(\x03\x12\x12\n\nmax_age_ms\x18\x05 \x01(\x03\x12\x0f\n\x07warning\x18\x06 \x01(\t\"/\n\x08Verified\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x14\n\x0c\x63ontent_hash\x18\x02 \x01(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,15 +35,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WORKERSLOTS_MOSTFREEENTRY']._loaded_options = None
   _globals['_WORKERSLOTS_MOSTFREEENTRY']._serialized_options = b'8\001'
   _globals['_NODEREPORT']._serialized_start=90
-  _globals['_NODEREPORT']._serialized_end=770
-  _globals['_WORKERSLOTS']._serialized_start=773
-  _globals['_WORKERSLOTS']._serialized_end=925
-  _globals['_WORKERSLOTS_MOSTFREEENTRY']._serialized_start=878
-  _globals['_WORKERSLOTS_MOSTFREEENTRY']._serialized_end=925
-  _globals['_DISKOUTLOOK']._serialized_start=928
-  _globals['_DISKOUTLOOK']._serialized_end=1194
-  _globals['_BUDGETSTATUS']._serialized_start=1197
-  _globals['_BUDGETSTATUS']._serialized_end=1330
-  _globals['_VERIFIED']._serialized_start=1332
-  _globals['_VERIFIED']._serialized_end=1379
+  _globals['_NODEREPORT']._serialized_end=753
+  _globals['_WORKERSLOTS']._serialized_start=756
+  _globals['_WORKERSLOTS']._serialized_end=908
+  _globals['_WORKERSLOTS_MOSTFREEENTRY']._serialized_start=861
+  _globals['_WORKERSLOTS_MOSTFREEENTRY']._serialized_end=908
+  _globals['_DISKOUTLOOK']._serialized_start=911
+  _globals['_DISKOUTLOOK']._serialized_end=1177
+  _globals['_BUDGETSTATUS']._serialized_start=1180
+  _globals['_BUDGETSTATUS']._serialized_end=1313
+  _globals['_VERIFIED']._serialized_start=1315
+  _globals['_VERIFIED']._serialized_end=1362
 # @@protoc_insertion_point(module_scope)

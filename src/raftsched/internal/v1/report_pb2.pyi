@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded", "worker_slots", "snapshot_problem", "disk", "budget", "headroom_bytes", "is_disk_critical", "awaits_results", "poor_links", "settings", "padding")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded", "worker_slots", "snapshot_problem", "disk", "budget", "headroom_bytes", "is_disk_critical", "awaits_results", "poor_links", "settings")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -29,7 +29,6 @@ class NodeReport(_message.Message):
     AWAITS_RESULTS_FIELD_NUMBER: _ClassVar[int]
     POOR_LINKS_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
-    PADDING_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -51,8 +50,7 @@ class NodeReport(_message.Message):
     awaits_results: bool
     poor_links: _containers.RepeatedScalarFieldContainer[int]
     settings: str
-    padding: bytes
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ..., worker_slots: _Optional[_Union[WorkerSlots, _Mapping]] = ..., snapshot_problem: _Optional[str] = ..., disk: _Optional[_Union[DiskOutlook, _Mapping]] = ..., budget: _Optional[_Union[BudgetStatus, _Mapping]] = ..., headroom_bytes: _Optional[int] = ..., is_disk_critical: bool = ..., awaits_results: bool = ..., poor_links: _Optional[_Iterable[int]] = ..., settings: _Optional[str] = ..., padding: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ..., worker_slots: _Optional[_Union[WorkerSlots, _Mapping]] = ..., snapshot_problem: _Optional[str] = ..., disk: _Optional[_Union[DiskOutlook, _Mapping]] = ..., budget: _Optional[_Union[BudgetStatus, _Mapping]] = ..., headroom_bytes: _Optional[int] = ..., is_disk_critical: bool = ..., awaits_results: bool = ..., poor_links: _Optional[_Iterable[int]] = ..., settings: _Optional[str] = ...) -> None: ...
 
 class WorkerSlots(_message.Message):
     __slots__ = ("most_free", "prefetching")

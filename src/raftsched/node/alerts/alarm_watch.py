@@ -132,7 +132,7 @@ class AlarmWatch:
             elif peer.is_down:
                 message = f"Node {peer.node_id} at {peer.address} does not respond."
                 yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
-        for (node, _), message in link_faults(view.peers).items():
+        for node, message in link_faults(view.peers):
             yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=node, message=message)
         for kind, texts in (
             (alert_pb2.ALERT_KIND_NODE_BEHIND, view.level.alarms),

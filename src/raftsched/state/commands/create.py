@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.state.commands.fire import fire_created
 from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
@@ -30,7 +30,8 @@ from raftsched.state.rules.job_keys.checks import checked_sends
 from raftsched.state.rules.job_keys.decision import Decision
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import overlap_links
-from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests import answers, idempotency_keys
+from raftsched.state.rules.requests.generated_ids import tags_of
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.jobs import declared_keys
 
@@ -65,7 +66,17 @@ def apply_create_jobs(
     checksum = idempotency_keys.checksum_of(context, command.packed.payloads or [job.payload for job in command.jobs])
     if known := idempotency_keys.find(context, command.key_namespace, command.key):
         return known.result_for(command.fingerprint, checksum)
-    created = write_create(context, check_create(context, command, replaced, removed))
+    # A caller who has chosen the id may repeat the create once the name is free.
+    call = keys.idempotency(command.key_namespace, command.key) + command.fingerprint if tags_of(command.key) else b""
+    if call and (refusal := answers.earlier_answer(context, call)):
+        raise refusal
+    try:
+        checked = check_create(context, command, replaced, removed)
+    except NameTaken as error:
+        if call:
+            answers.record_taken_name(context, call, error)
+        raise
+    created = write_create(context, checked)
     known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged, checksum)
     idempotency_keys.remember(context, command.key_namespace, command.key, known)
     return created

@@ -19,7 +19,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected
 from raftsched.state.rules import audit
 from raftsched.state.rules.job_keys.checks import set_keys
-from raftsched.state.rules.requests import generated_ids, idempotency_keys
+from raftsched.state.rules.requests import answers, generated_ids, idempotency_keys
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, Known, checksum_of
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
@@ -118,12 +118,21 @@ class _Creation:
             if one.key in known:
                 checksum = checksum_of(self._context, (one.job.payload,))
                 self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
-        if not (new := [one for one in requests if one.key not in known]):
+        for one in requests:
+            if (
+                one.job.name
+                and one.key not in known
+                and (refusal := answers.earlier_answer(self._context, one.key + one.fingerprint))
+            ):
+                self.results[one.position] = Rejected(refusal)
+        if not (new := [one for one in requests if one.position not in self.results]):
             return
         if isinstance(checked := self._check(new), CheckedJobs):
             self._write(new, checked)
         elif len(new) == 1:
             self.results[new[0].position] = checked
+            if new[0].asked.id_tags:
+                answers.record_taken_name(self._context, new[0].key + new[0].fingerprint, checked.error)
         else:
             failing = [one for one in new if _may_conflict(one) and isinstance(self._check([one]), Rejected)]
             alone = {one.position: one for one in failing or new}

@@ -88,3 +88,16 @@ async def test_level_6_remembers_no_refusal(tmp_path: Path) -> None:
         await reason_of(api.jobs.PauseJob, pause)
         await create_nightly(api)
         assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
+
+
+@pytest.mark.parametrize("method", ["CreateJob", "BatchCreateJobs"])
+async def test_a_late_create_does_not_bring_back_a_deleted_job(api: Api, method: str) -> None:
+    def request(request_id: str) -> Message:
+        jobs = {"job": NIGHTLY} if method == "CreateJob" else {"jobs": [NIGHTLY]}
+        return getattr(job_pb2, f"{method}Request")(**jobs, request_id=request_id)
+
+    call, job = getattr(api.jobs, method), await create_nightly(api)
+    assert [await reason_of(call, request(one)) for one in (GENERATED, "mine")] == ["NAME_TAKEN"] * 2
+    await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job.id))
+    assert await reason_of(call, request(GENERATED)) == "NAME_TAKEN"
+    await call(request("mine"))

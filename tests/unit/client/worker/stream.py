@@ -7,7 +7,7 @@ class Stream:
     def __init__(self) -> None:
         self.messages: list[worker_pb2.WorkerMessage] = []
 
-    def send(self, message: worker_pb2.WorkerMessage) -> None:
+    def send(self, message: worker_pb2.WorkerMessage, **_options: bool) -> None:
         copy = worker_pb2.WorkerMessage()
         copy.CopyFrom(message)
         self.messages.append(copy)

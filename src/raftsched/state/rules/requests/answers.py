@@ -11,23 +11,25 @@ from collections.abc import Callable
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors
+from raftsched.model import errors, levels
+from raftsched.model.errors import RaftschedError
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Result
 from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests.generated_ids import TAG_BYTES
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 
-_ERRORS = {kind.reason: kind for kind in vars(errors).values() if hasattr(kind, "reason")}
+_REMEMBERED = "This is the earlier answer to this request id; use a new id to try again."
+_ERRORS: dict[str, type[RaftschedError]] = {
+    kind.reason: kind for kind in vars(errors).values() if hasattr(kind, "reason")
+}
 # A row is this byte and a serialized CallError, because only the table's index rows may be empty.
 _MARK = b"a"
 
 
 def apply_record_answer(context: ApplyContext, command: command_pb2.RecordAnswer) -> Done:
-    """The first answer of a call stays."""
-    if not is_answered(context.writer, command.call):
-        row = _MARK + command.refusal.SerializeToString(deterministic=True)
-        idempotency_keys.put(context, _key(command.call), row, command.request_id)
+    _record(context, command.call, command.refusal, command.request_id)
     return Done()
 
 
@@ -38,13 +40,39 @@ def is_answered(reader: Reader, call: bytes) -> bool:
 def apply_unless_answered(
     call: bytes, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    """Raises the error with which the call was refused, or OutcomeUnknown if it has succeeded."""
+    if error := earlier_answer(context, call):
+        raise error
+    return apply(context, operation)
+
+
+def earlier_answer(context: ApplyContext, call: bytes) -> RaftschedError | None:
+    """Returns the error with which the call was refused, OutcomeUnknown if it has succeeded, and otherwise None."""
     if (row := context.writer.get(context.tables.idempotency, _key(call))) is None:
-        return apply(context, operation)
+        return None
     refusal = command_pb2.CallError.FromString(row[len(_MARK) :])
     if kind := _ERRORS.get(refusal.reason):
-        raise kind(refusal.message, field=refusal.field, **refusal.metadata)
-    raise errors.OutcomeUnknown("A duplicate of this request was answered concurrently; retry to get its result.")
+        return kind(f"{refusal.message} {_REMEMBERED}", field=refusal.field, **refusal.metadata)
+    return errors.OutcomeUnknown("A duplicate of this request was answered concurrently; retry to get its result.")
+
+
+def record_taken_name(context: ApplyContext, call: bytes, error: RaftschedError) -> None:
+    """Records the refusal of a create, if a late copy could otherwise bring back a job that is deleted meanwhile.
+
+    Creates share commands, so they have no `Command.call`. `call` is the idempotency key and the fingerprint.
+    """
+    if isinstance(error, errors.NameTaken) and context.level >= levels.RECORDED_ANSWERS:
+        _record(context, call, call_error(error), "")
+
+
+def call_error(error: RaftschedError) -> command_pb2.CallError:
+    return command_pb2.CallError(reason=error.reason, message=error.message, field=error.field, metadata=error.metadata)
+
+
+def _record(context: ApplyContext, call: bytes, refusal: command_pb2.CallError, request_id: str) -> None:
+    """The first answer of a call stays. Without a request id, it gets one that releases itself (generated_ids.py)."""
+    if not is_answered(context.writer, call):
+        tag, row = _key(call)[-TAG_BYTES:].hex(), _MARK + refusal.SerializeToString(deterministic=True)
+        idempotency_keys.put(context, _key(call), row, request_id or f"auto.{tag}.{tag}")
 
 
 def _key(call: bytes) -> bytes:
