@@ -111,5 +111,5 @@ class Chaos:
         cluster.check_logs_match()
         last, leader = max(cluster.applied), cluster.leader()
         assert leader is not None
-        leader.live.propose(b"the last", 1)
+        cluster.propose(leader, b"the last")
         assert cluster.run_until(lambda: max(cluster.applied) > last and cluster.all_applied_the_same(), 10)

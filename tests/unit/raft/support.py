@@ -406,6 +406,11 @@ class SimCluster:
                 assert other.transport is not None
                 other.transport.disconnect(number)
 
+    def propose(self, node: SimNode, command: bytes) -> None:
+        """Ticks the node too, as its engine would. A sole member has no timer that would."""
+        node.live.propose(command, 1)
+        self._at(self.now_s, lambda life=node.lives: self._tick(node, life))
+
     def wipe(self, number: int) -> None:
         shutil.rmtree(self.nodes[number].directory)
 

@@ -118,12 +118,8 @@ class _Creation:
             if one.key in known:
                 checksum = checksum_of(self._context, (one.job.payload,))
                 self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
-        for one in requests:
-            if (
-                one.job.name
-                and one.key not in known
-                and (refusal := answers.earlier_answer(self._context, one.key + one.fingerprint))
-            ):
+        for one in [one for one in requests if one.job.name and one.key not in known]:
+            if refusal := answers.earlier_answer(self._context, one.key + one.fingerprint):
                 self.results[one.position] = Rejected(refusal)
         if not (new := [one for one in requests if one.position not in self.results]):
             return

@@ -372,7 +372,8 @@ async def test_voting_workers_beside_declaring_ones_flip_nothing(fleet: Fleet, a
     code: Code = {"shop.a": 1, "shop.b": 1, "shop.c": None}
     await fleet.start(code, application, votes=True)
     new = await fleet.start({"shop.a": 2, "shop.b": None, "shop.c": 1}, application)
-    writes = fleet.core.submitted
+    # The voter's start makes two applies that change nothing, and their answers are recorded.
+    writes = fleet.core.submitted + 2
     await fleet.start(code, application, votes=True)
     await fleet.wait(40)
     assert (await fleet.stored(), fleet.core.submitted) == ({"shop.a": 2, "shop.b": 1, "shop.c": 1}, writes)
