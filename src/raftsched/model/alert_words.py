@@ -48,7 +48,9 @@ _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_DISK_FULL: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_NO_NEW_WORK: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",
-    alert_pb2.ALERT_KIND_NODE_DOWN: "Start it again, or remove it if it is lost: raftsched cluster remove {node}",
+    alert_pb2.ALERT_KIND_NODE_DOWN: (
+        "Check node {node} and its network. Only if it is lost for good, remove it: raftsched cluster remove {node}"
+    ),
     alert_pb2.ALERT_KIND_NODE_BEHIND: "Upgrade that node, or remove it.",
     alert_pb2.ALERT_KIND_CLOCK: "Check NTP on the nodes' machines.",
     alert_pb2.ALERT_KIND_NO_QUORUM: "Start the nodes that are down, and check the network between them.",

@@ -28,10 +28,11 @@ FIRST_BACKOFF_S, BACKOFF_FACTOR, LONGEST_BACKOFF_S = 0.1, 1.1, 1.0
 # TCP repeats a lost first packet after a second, and later still. So a dial starts over when the next one is due,
 # unless it has waited less than this, or than four times as long as the last successful one.
 _LEAST_CONNECT_S = 0.25
-# While a peer is connected, its path is probed this often. A probe waits for two retransmissions of its data, which is
-# larger than a packet and is no handshake, so that the peer just closes the connection.
-PROBE_EVERY_S, PROBE_WAIT_S = 2.0, 0.7
-_PROBE = b"\xff" * 2_000
+# While a peer is connected, its path is probed this often. A probe waits until a lost packet would have been
+# retransmitted twice: this long on a LAN, and this many round trips on a slower network.
+PROBE_EVERY_S, PROBE_WAIT_S, _PROBE_ROUND_TRIPS = 2.0, 0.7, 8
+# A probe sends one full packet of these bytes. They are no handshake, so the peer just closes the connection.
+_PROBE = b"\xff" * 10_000
 # The most inbound handshakes in progress. A real node finishes its handshake at once, so the oldest one is the least
 # likely to be a node's, and is dropped at the limit.
 MAX_PENDING_HANDSHAKES = 64
@@ -100,7 +101,9 @@ class PeerDialer:
         while True:
             with suppress(queue.Empty):
                 return self._dial_delays.get(timeout=PROBE_EVERY_S)
-            self.drops_large_packets = _drops_large_packets(self._address)
+            self.drops_large_packets = _drops_large_packets(
+                self._address, max(PROBE_WAIT_S, _PROBE_ROUND_TRIPS * self._connect_s)
+            )
 
     def _try_once(self, connect_within_s: float) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
@@ -244,16 +247,16 @@ class PeerListener:
         raise ConnectionError("the peer has none of this node's cluster secrets")
 
 
-def _drops_large_packets(address: tuple[str, int]) -> bool:
+def _drops_large_packets(address: tuple[str, int], wait_s: float) -> bool:
     """Whether a connection opens, but then carries no full packet, as behind a wrong MTU.
 
     An idle cluster sends nothing that large, so the fault would stay hidden until the link is needed. The probe has a
     connection of its own, because it would block Raft's, on which small messages still pass.
     """
     # Any other failure shows on Raft's connection too.
-    with suppress(*_DIAL_ERRORS), connect(address, PROBE_WAIT_S) as probe:
-        probe.settimeout(PROBE_WAIT_S)
-        probe.sendall(_PROBE)
+    with suppress(*_DIAL_ERRORS), connect(address, wait_s) as probe:
+        probe.settimeout(wait_s)
+        probe.sendall(_PROBE[: probe.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)])
         try:
             probe.recv(1)
         except TimeoutError:
