@@ -233,7 +233,7 @@ class WorkerSession:
         self._call = HandlerCall(handler, context)
         return await self._call.outcome(self._made)
 
-    def send(self, message: worker_pb2.WorkerMessage) -> None:
+    def send(self, message: worker_pb2.WorkerMessage, **_options: bool) -> None:
         """Queues a message for the node, with the cluster's time in place of this machine's."""
         message, now_ms = copy.deepcopy(message), self._node.now_ms
         for done in message.ack.leases:

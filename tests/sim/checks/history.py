@@ -80,6 +80,9 @@ class History:
         if kind == "suppress_jobs":
             # With a request id, this command only records that an apply has ended.
             return ()
+        if kind in ("signal_job", "close_circuits"):
+            # Neither changes a row that stands for its subject.
+            return ()
         if kind == "cancel_backfill":
             return (get(tables.backfills, backfill_key(asked.backfill)),)
         if kind == "cancel_execution":
