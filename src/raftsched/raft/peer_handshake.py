@@ -101,9 +101,7 @@ class PeerDialer:
         while True:
             with suppress(queue.Empty):
                 return self._dial_delays.get(timeout=PROBE_EVERY_S)
-            self.drops_large_packets = _drops_large_packets(
-                self._address, max(PROBE_WAIT_S, _PROBE_ROUND_TRIPS * self._connect_s)
-            )
+            self.drops_large_packets = _drops_large_packets(self._address)
 
     def _try_once(self, connect_within_s: float) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
@@ -247,15 +245,16 @@ class PeerListener:
         raise ConnectionError("the peer has none of this node's cluster secrets")
 
 
-def _drops_large_packets(address: tuple[str, int], wait_s: float) -> bool:
+def _drops_large_packets(address: tuple[str, int]) -> bool:
     """Whether a connection opens, but then carries no full packet, as behind a wrong MTU.
 
     An idle cluster sends nothing that large, so the fault would stay hidden until the link is needed. The probe has a
     connection of its own, because it would block Raft's, on which small messages still pass.
     """
+    began_s = time.monotonic()
     # Any other failure shows on Raft's connection too.
-    with suppress(*_DIAL_ERRORS), connect(address, wait_s) as probe:
-        probe.settimeout(wait_s)
+    with suppress(*_DIAL_ERRORS), connect(address, LONGEST_BACKOFF_S) as probe:
+        probe.settimeout(max(PROBE_WAIT_S, _PROBE_ROUND_TRIPS * (time.monotonic() - began_s)))
         probe.sendall(_PROBE[: probe.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)])
         try:
             probe.recv(1)

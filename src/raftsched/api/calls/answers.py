@@ -17,6 +17,7 @@ from raftsched.model import levels
 from raftsched.model.errors import Code, RaftschedError
 from raftsched.state.rules.requests.answers import call_error
 from raftsched.state.rules.requests.generated_ids import tags_of
+from raftsched.v1.apply_pb2 import ENSURE_OUTCOME_IN_USE
 
 # The state machine itself records these calls when they change nothing. Broadcasts are not replicated.
 _NEEDS_NO_RECORD = re.compile(r"/((Batch)?CreateJob|CreateWorkflow|ChangeSchedules|PublishBroadcasts)")
@@ -46,7 +47,7 @@ async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request
         if _is_final(error, method, request_id):
             await _record(gate, RecordAnswer(call=call, refusal=call_error(error)), context)
         raise
-    if method.startswith(_APPLIES):
+    if method.startswith(_APPLIES) and (tags_of(request_id) or not _was_obstructed(response)):
         await _record(gate, RecordAnswer(call=call, request_id=request_id), context)
     return response
 
@@ -59,6 +60,11 @@ def _is_final(error: RaftschedError, method: str, request_id: str) -> bool:
     if tags_of(request_id):
         return error.code in _REFUSED_BY_STATE
     return error.code is Code.NOT_FOUND and _UNDOING.search(method) is not None
+
+
+def _was_obstructed(response: Any) -> bool:
+    """Whether an apply has left a calendar that is in use. That counts as a refusal."""
+    return any(one.outcome == ENSURE_OUTCOME_IN_USE for one in getattr(response, "results", ()))
 
 
 async def _record(gate: CoreGate, answer: RecordAnswer, context: RpcContext) -> None:

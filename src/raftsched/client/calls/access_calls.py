@@ -8,7 +8,7 @@ from typing import Any
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.fields import assign, build, checked_request_id, extend, member_name, set_duration
+from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
 from raftsched.client.types import access
 from raftsched.client.types.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
 from raftsched.common.access_tokens import new_token
@@ -60,6 +60,7 @@ class AccessCalls(ClientPart):
             raise InvalidField("must be 32 to 4096 random ASCII characters without spaces", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
+        request.request_id = self._request_id(None)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
         assign(request, "replace", replace)
         if reinstate or may_be_revoked:
@@ -92,6 +93,7 @@ class AccessCalls(ClientPart):
         """
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(kind, role, queues, expires_in, settings)
+        request.request_id = self._request_id(None)
         if request.grant.kind not in (access_pb2.GRANT_KIND_CERTIFICATE, access_pb2.GRANT_KIND_PERSON):
             raise InvalidField("must be CERTIFICATE or PERSON; create_token makes tokens", field="kind")
         assign(request, "replace", replace)
@@ -143,7 +145,7 @@ def _request(
     grant = access_pb2.Grant(
         kind=f"GRANT_KIND_{member_name(GrantKind, kind, 'kind')}", role=f"ROLE_{member_name(Role, role, 'role')}"
     )
-    request = access_pb2.CreateGrantRequest(grant=grant, request_id=checked_request_id(None))
+    request = access_pb2.CreateGrantRequest(grant=grant)
     for field, value in settings.items():
         assign(request.grant, field, value)
     extend(request.grant, "queues", queues)

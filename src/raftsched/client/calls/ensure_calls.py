@@ -8,7 +8,8 @@ from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import calendar_message
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.fields import build, checked_request_id, require, within
+from raftsched.client.messages.fields import build, require, within
+from raftsched.client.transport import request_ids
 from raftsched.client.types.ensured import Ensured, EnsureOutcome, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.types.schedules import Calendar
 from raftsched.client.types.values import Job, JobSpec
@@ -127,12 +128,15 @@ class EnsureCalls(ClientPart):
             "namespace": self.namespace,
             "application": application,
             "take_over": take_over,
-            "request_id": checked_request_id(request_id),
+            "request_id": self._request_id(request_id),
         }
         whole = build(apply_pb2.ApplyRequest, dry_run=dry_run, prune=prune, **common_fields)
         for resource in resources:
             _add(whole, resource)
         places = [(name, number) for name in _LISTS for number in range(len(getattr(whole, name)))]
+        if dry_run or len(places) > SLICE:
+            # The success of a dry run, or of one chunk, must not release the id.
+            request_ids.keep(whole.request_id)
         if dry_run or len(places) <= SLICE:
             return await self._apply(whole)
         whole.dry_run = True

@@ -1,12 +1,14 @@
 """A late copy of a call that has changed nothing changes nothing either."""
 
+from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from google.protobuf.message import Message
 
-from raftsched.client import LimitScope
+from raftsched.client import Calendar, LimitScope
 from raftsched.client.async_client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -101,3 +103,12 @@ async def test_a_late_create_does_not_bring_back_a_deleted_job(api: Api, method:
     await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job.id))
     assert await reason_of(call, request(GENERATED)) == "NAME_TAKEN"
     await call(request("mine"))
+
+
+async def test_a_prune_that_met_a_calendar_in_use_may_be_repeated(sdk: Client) -> None:
+    await sdk.apply([Calendar("holidays", [date(2030, 1, 1)])], application="app")
+    job = await sdk.create("h", cron="0 3 * * *", calendars=["holidays"])
+    prune = partial(sdk.apply, [], application="app", prune=True, request_id="mine")
+    assert [one.outcome for one in await prune()] == ["IN_USE"]
+    await sdk.delete(job.id)
+    assert [one.outcome for one in await prune()] == ["PRUNED"]
