@@ -11,6 +11,7 @@ from raftsched.client import (
     Calendar,
     Client,
     InvalidField,
+    JobNotFound,
     JobSpec,
     LimitScope,
     LimitSpec,
@@ -78,7 +79,9 @@ async def test_calendars_and_limits_report_their_differences(sdk: Client) -> Non
 async def test_one_invalid_resource_prevents_all_changes(api: Api, sdk: Client, wrong: Any, field: str) -> None:
     with pytest.raises(RaftschedError) as caught:
         await sdk.apply([*SHOP, wrong])
-    assert (caught.value.field, api.core.submitted) == (field, 0)
+    # A missing job may appear later, so that refusal is recorded.
+    assert (caught.value.field, api.core.submitted) == (field, isinstance(caught.value, JobNotFound))
+    assert declared_rows(api) == 0
 
 
 async def test_a_prune_keeps_resources_that_the_application_does_not_own(api: Api, sdk: Client) -> None:
