@@ -25,10 +25,9 @@ logger = logging.getLogger(__name__)
 
 # The time from one dial to the next grows slowly, so that a short outage is followed by a short wait.
 FIRST_BACKOFF_S, BACKOFF_FACTOR, LONGEST_BACKOFF_S = 0.1, 1.1, 1.0
-# TCP repeats a lost first packet after a second, and later still. So a dial starts over when the next one is due,
-# unless it has waited less than this, or than four times as long as the last successful one.
+# The shortest time that a dial waits for TCP's handshake.
 _LEAST_CONNECT_S = 0.25
-# While a peer is connected, its path is probed this often. A probe waits until a lost packet would have been
+# While a peer is connected, its MTU is probed this often. A probe waits until a lost packet would have been
 # retransmitted twice: this long on a LAN, and this many round trips on a slower network.
 PROBE_EVERY_S, PROBE_WAIT_S, _PROBE_ROUND_TRIPS = 2.0, 0.7, 8
 # A probe sends one full packet of these bytes. They are no handshake, so the peer just closes the connection.
@@ -88,13 +87,22 @@ class PeerDialer:
             backoff_s = FIRST_BACKOFF_S
             while not self._is_stopped.wait(wait_s):
                 next_s = time.monotonic() + backoff_s
-                within_s = max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s)
                 try:
-                    if self._try_once(within_s if backoff_s < LONGEST_BACKOFF_S else HANDSHAKE_TIMEOUT_S):
+                    if self._try_once(self._connect_timeout_s(backoff_s)):
                         break
                 except _DIAL_ERRORS as error:
                     self._log_problem(str(error))
                 wait_s, backoff_s = next_s - time.monotonic(), min(BACKOFF_FACTOR * backoff_s, LONGEST_BACKOFF_S)
+
+    def _connect_timeout_s(self, backoff_s: float) -> float:
+        """Returns how long a dial waits for TCP's handshake.
+
+        TCP repeats a lost first packet only after a second or more, so an early dial gives up when the next one is due.
+        Once the backoff is at its longest, a dial waits the full timeout, in case the network is merely slow.
+        """
+        if backoff_s >= LONGEST_BACKOFF_S:
+            return HANDSHAKE_TIMEOUT_S
+        return min(max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s), HANDSHAKE_TIMEOUT_S)
 
     def _probe_until_dial(self) -> float | None:
         """Returns the next item of `_dial_delays`."""
@@ -123,7 +131,7 @@ class PeerDialer:
         problems = []
         for auth in self._auth_methods():
             began_s = time.monotonic()
-            connected = connect(self._address, min(connect_within_s, HANDSHAKE_TIMEOUT_S))
+            connected = connect(self._address, connect_within_s)
             self._connect_s = time.monotonic() - began_s
             try:
                 connected.sendall(auth.preamble)
