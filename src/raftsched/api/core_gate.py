@@ -342,7 +342,9 @@ def remaining_s(context: RpcContext) -> float:
     deadline_s: float | None = context.time_remaining()
     if deadline_s is None:
         return MAX_WAIT_S
-    return min(MAX_WAIT_S, max(0.0, deadline_s - RESPONSE_MARGIN_S, deadline_s / 2))
+    if deadline_s < 2 * RESPONSE_MARGIN_S:
+        return max(0.0, deadline_s / 2)
+    return min(MAX_WAIT_S, deadline_s - RESPONSE_MARGIN_S)
 
 
 class SharedBarrier:

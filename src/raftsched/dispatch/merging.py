@@ -47,6 +47,9 @@ def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[
 
     `propose_alone` is called for each original whose own result cannot be derived from the merged one.
     """
+    if len(waiting) == 1:
+        yield waiting[0]
+        return
     alike: dict[tuple[int, int], list[Proposal]] = {}
     for one in waiting:
         # These fields apply to a whole command. Usually both are 0.

@@ -41,6 +41,8 @@ class JobsCreated:
     existed: bool
     # For each job, whether its create was merged into a job with the same job key. Empty if none was.
     merged: Sequence[bool] = ()
+    # The rows that the command has written for new jobs, by id, so that a response need not read them.
+    rows: Mapping[int, bytes] | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
 from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
 from raftsched.api.calls.lasting_context import LastingContext
+from raftsched.api.calls.outcomes import serialize_outcomes
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.core_gate import CoreGate
@@ -164,7 +165,7 @@ class CallInterceptor(Interceptor):
                 await self.send_streams.serve(behaviour, context)
 
         deserializer = _returning_errors(handler.request_deserializer, MAX_JOB_REQUEST_BYTES)
-        return _parts(handler)[0](wrapped, deserializer, handler.response_serializer)
+        return _parts(handler)[0](wrapped, deserializer, serialize_outcomes)
 
     @property
     def calls(self) -> int:

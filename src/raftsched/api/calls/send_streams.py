@@ -14,6 +14,7 @@ from raftsched.api.calls.callers import presented_caller
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
 from raftsched.api.calls.lasting_context import LastingContext
+from raftsched.api.calls.outcomes import Outcome
 from raftsched.api.metrics.calls import CallMeters, code_name
 from raftsched.model.errors import Code, TooManyRequests
 from raftsched.model.limits import BULK_MAX_REQUESTS
@@ -24,7 +25,7 @@ IDLE_S = 45.0
 # While more streams are open, each ends after its next message. That leaves the rest of MAX_RPCS to workers and calls.
 MAX_STREAMS = 10_000
 # In the metrics, each send counts as a call of this method.
-_COUNTED_AS = "/raftsched.v1.JobService/CreateJob"
+_COUNTED_AS = "CreateJob"
 
 
 class _MessageContext(LastingContext):
@@ -85,9 +86,6 @@ class SendStreams:
                     if isinstance(request, Exception):
                         raise request
                     response = await self._respond(call, request, context)
-                    # All responses of a round are built before the first is written. Between system calls, with cold
-                    # processor caches, that would take a third longer.
-                    await asyncio.sleep(0)
                     self._await_client(timeout)
                     await stream.write(response)
                     del request, response
@@ -118,20 +116,22 @@ class SendStreams:
 
     async def _respond(
         self, call: Behaviour, request: job_pb2.SendJobsRequest, context: _MessageContext
-    ) -> job_pb2.SendJobsResponse:
+    ) -> list[Outcome]:
         began_s, timeout_ms = monotonic(), request.timeout_ms
         context.deadline_s = began_s + timeout_ms / 1000 if timeout_ms else None
         try:
             with self._admission:
-                response: job_pb2.SendJobsResponse = await call(request, cast("RpcContext", context))
+                response: list[Outcome] = await call(request, cast("RpcContext", context))
         except TooManyRequests as error:
             # A new stream would cost an overloaded node more than this response.
             refusal = job_pb2.CreateOutcome(error=outcome_error(error))
-            response = job_pb2.SendJobsResponse(outcomes=[refusal] * min(len(request.sends), BULK_MAX_REQUESTS))
+            response = [refusal] * min(len(request.sends), BULK_MAX_REQUESTS)
         except BaseException as error:
             self._meters.record(_COUNTED_AS, code_name(error), began_s)
             raise
-        for outcome in response.outcomes[:]:
-            code = Code(outcome.error.code).name if outcome.HasField("error") else "OK"
+        for outcome in response:
+            code = (
+                "OK" if isinstance(outcome, bytes) or not outcome.HasField("error") else Code(outcome.error.code).name
+            )
             self._meters.record(_COUNTED_AS, code, began_s)
         return response

@@ -34,6 +34,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.wire_format import repeated
 from raftsched.state.rules.job_keys.checks import set_keys
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns
@@ -104,7 +105,11 @@ def create_jobs_command(
 
 
 def parts_of(jobs: Iterable[job_pb2.Job]) -> list[JobParts]:
-    return [JobParts.FromString(job.SerializeToString()) for job in jobs]
+    return parts_of_serialized([job.SerializeToString() for job in jobs])
+
+
+def parts_of_serialized(jobs: Sequence[bytes]) -> list[JobParts]:
+    return BatchParts.FromString(repeated(BatchParts.JOBS_FIELD_NUMBER, jobs)).jobs[:]
 
 
 class CommandBuilder:
@@ -234,7 +239,9 @@ class CommandBuilder:
         requests = [add() for _ in self._shared]
         for request, hashed, profile, key, shared in zip(requests, *columns, strict=True):
             request.fingerprint = _fingerprint(hashed + _length_prefixed(profile), (key,), (shared.key_policy,))
-            request.profile, request.is_delayed = profile, shared.is_delayed
+            request.profile = profile
+            if shared.is_delayed:
+                request.is_delayed = True
             if key or shared.key_policy:
                 request.job_key, request.key_policy = key, shared.key_policy
         self._fill([one.job for one in requests])

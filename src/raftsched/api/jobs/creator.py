@@ -8,7 +8,7 @@ the state is converted as a batch of one.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import TypeVar
 
 from raftsched.api.access.key_scope import allowed_queues
@@ -20,10 +20,10 @@ from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creat
 from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.equivalent_retries import describes_jobs, may_differ_from_removed
 from raftsched.api.jobs.lifecycle import single_job_field
-from raftsched.api.jobs.messages import fill_job, job_message
+from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.names import resolve_upstreams
 from raftsched.api.jobs.removed import removed_job
-from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created
+from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created, serialized
 from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.inputs.job_keys import batch_cost
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
@@ -35,7 +35,8 @@ from raftsched.model.errors import (
     NodeTooOld,
     RaftschedError,
 )
-from raftsched.state.queries.jobs import ListedJob, get_whole_job
+from raftsched.model.wire_format import with_length
+from raftsched.state.queries.jobs import get_whole_job
 from raftsched.state.results import JobsCreated, KeyConflict, Rejected, Result
 from raftsched.v1 import job_pb2
 
@@ -43,6 +44,7 @@ from raftsched.v1 import job_pb2
 _YIELD_EVERY = 50
 # Jobs with these schedules are converted without a thread, and without reading the state.
 _ONE_OFF = ("run_at", "delay")
+_JOB = job_pb2.CreateJobResponse.JOB_FIELD_NUMBER
 
 T = TypeVar("T")
 
@@ -69,18 +71,16 @@ class Creator:
         assert isinstance(result, JobsCreated)
         return result
 
-    async def create_each(
-        self, sends: Sequence[Send], responses: Sequence[job_pb2.CreateJobResponse], context: RpcContext
-    ) -> dict[int, RaftschedError]:
-        """Fills in the response of each send that succeeds, and returns the errors of the others by their position.
+    async def create_each(self, sends: Sequence[Send], context: RpcContext) -> list[bytes | RaftschedError]:
+        """Returns the serialized CreateJobResponse of each send, or its error.
 
         Sends with the same job key take effect in order. Raises only errors that concern the whole call, such as
         TooManyRequests.
         """
         size_bytes, has_bulky, has_keys, are_one_offs = 0, False, False, True
         for send in sends:
-            size_bytes += len(send.serialized_job)
-            has_bulky |= len(send.serialized_job) > BULKY_BYTES
+            size_bytes += (own_bytes := len(send.serialized_job))
+            has_bulky |= own_bytes > BULKY_BYTES
             has_keys |= bool(send.job.key)
             are_one_offs &= send.job.WhichOneof("schedule") in _ONE_OFF
         cost = len(sends) + size_bytes // BYTES_PER_COST
@@ -95,7 +95,7 @@ class Creator:
                 applied = await self._submit_each(sends, queues, context)
         finally:
             admission.leave(cost)
-        errors = {}
+        responses: list[bytes | RaftschedError] = []
         for at, send in enumerate(sends):
             if at and not at % _YIELD_EVERY:
                 await asyncio.sleep(0)
@@ -104,10 +104,10 @@ class Creator:
                 result, job = await self._resolve_conflict(send, result, context)
             if isinstance(result, Rejected):
                 result.error.field = single_job_field(result.error.field)
-                errors[at] = result.error
+                responses.append(result.error)
             else:
-                self._respond(send, result, job, responses[at])
-        return errors
+                responses.append(self._response(send, result, job))
+        return responses
 
     async def _submit_each(self, sends: Sequence[Send], queues: Sequence[str], context: RpcContext) -> list[Applied]:
         converted: list[command_pb2.Command | RaftschedError] = []
@@ -122,7 +122,7 @@ class Creator:
                 del commands[at]
         read = partial(read_created, id_only=all(send.id_only for send in sends))
         parts = _in_order([*commands.values()])
-        applied = iter([one for part in parts for one in await self._gate.submit_many(part, read, context)])
+        applied = iter(serialized([one for part in parts for one in await self._gate.submit_many(part, read, context)]))
         return [(Rejected(one), None) if isinstance(one, RaftschedError) else next(applied) for one in converted]
 
     async def _convert_send(self, send: Send, queues: Sequence[str], context: RpcContext) -> command_pb2.Command:
@@ -155,20 +155,16 @@ class Creator:
         if isinstance(repeated, RaftschedError):
             return Rejected(repeated), None
         with self._core.store.read() as view:
-            return repeated, read_created(view, repeated)
+            return serialized([(repeated, read_created(view, repeated))])[0]
 
-    def _respond(self, send: Send, result: Result, job: ListedJob | None, response: job_pb2.CreateJobResponse) -> None:
+    def _response(self, send: Send, result: Result, job: bytes | None) -> bytes:
         assert isinstance(result, JobsCreated)
         if send.id_only:
-            response.job.id = result.job_ids[0]
+            job = job_pb2.Job(id=result.job_ids[0]).SerializeToString()
         elif job is None:
             with self._core.store.read() as view:
-                response.job.CopyFrom(removed_job(view, result.job_ids[0]))
-        else:
-            fill_job(response.job, job)
-        response.index = self._gate.response_index
-        if result.existed or result.merged:
-            response.existed, response.merged = result.existed, any(result.merged)
+                job = removed_job(view, result.job_ids[0]).SerializeToString()
+        return with_length(_JOB, job) + _without_job(self._gate.response_index, result.existed, any(result.merged))
 
     async def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, context: RpcContext, *, batch: bool
@@ -232,6 +228,11 @@ class Creator:
                 if names:
                     return number, names
         return None
+
+
+@lru_cache(maxsize=8)
+def _without_job(index: int, existed: bool, merged: bool) -> bytes:
+    return job_pb2.CreateJobResponse(index=index, existed=existed, merged=merged).SerializeToString()
 
 
 def _in_order(commands: Sequence[command_pb2.Command]) -> list[list[command_pb2.Command]]:

@@ -107,18 +107,29 @@ def listed_job(record: ListedJob) -> job_pb2.Job:
 
 def fill_job(job: job_pb2.Job, record: ListedJob) -> None:
     """Like `listed_job`, into an empty message. That saves copying it into a response."""
-    _fill_without_payload(job, record)
+    job.MergeFromString(_shared_fields(record))
+    _fill_listed(job, record)
+
+
+def serialized_job(record: ListedJob) -> bytes:
+    """Returns the bytes of `listed_job`."""
+    _fill_listed(own := job_pb2.Job(), record)
+    return _shared_fields(record) + own.SerializeToString()
+
+
+def job_without_payload(record: JobRecord) -> job_pb2.Job:
+    """Like `job_message`, without the payload and the etag."""
+    _fill_own_fields(job := job_pb2.Job.FromString(_shared_fields(record)), record)
+    return job
+
+
+def _fill_listed(job: job_pb2.Job, record: ListedJob) -> None:
+    _fill_own_fields(job, record)
     job.etag = record.etag
     if record.row.payload_bytes > SMALL_PAYLOAD_MAX_BYTES:
         job.omitted_payload_bytes = record.row.payload_bytes
     else:
         job.payload = record.small_payload
-
-
-def job_without_payload(record: JobRecord) -> job_pb2.Job:
-    """Like `job_message`, without the payload and the etag."""
-    _fill_without_payload(job := job_pb2.Job(), record)
-    return job
 
 
 @lru_cache(maxsize=256)
@@ -133,12 +144,17 @@ def _progress(state: int, created_ms: int, run_at_ms: int | None, next_run_ms: i
     return job.SerializeToString()
 
 
-def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
-    row, schedule = record.row, record.schedule
-    settings, tenant, concurrency_key = profile_rows.split(record.serialized_profile)
-    run_at_ms = row.scheduled_for_ms if schedule is None and record.wait is None else None
+def _shared_fields(record: JobRecord) -> bytes:
+    """Returns a serialized Job with those fields that many jobs have in common."""
+    row, settings = record.row, profile_rows.split(record.serialized_profile)[0]
+    run_at_ms = row.scheduled_for_ms if record.schedule is None and record.wait is None else None
     next_run_ms = row.scheduled_for_ms if record.waits else None
-    job.MergeFromString(_settings(settings) + _progress(record.state, row.created_ms, run_at_ms, next_run_ms))
+    return _settings(settings) + _progress(record.state, row.created_ms, run_at_ms, next_run_ms)
+
+
+def _fill_own_fields(job: job_pb2.Job, record: JobRecord) -> None:
+    row, schedule = record.row, record.schedule
+    _, tenant, concurrency_key = profile_rows.split(record.serialized_profile)
     job.id, job.tenant = record.id, tenant.decode()
     # Setting a field takes far longer than testing its value.
     if concurrency_key:

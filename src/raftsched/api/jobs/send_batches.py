@@ -5,7 +5,7 @@ Admission control bounds its size.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
 
@@ -15,25 +15,28 @@ from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.core_gate import CoreGate, remaining_s
-from raftsched.api.jobs.convert import CommandBuilder
+from raftsched.api.jobs.convert import CommandBuilder, parts_of_serialized
 from raftsched.api.jobs.creation import convert_request
+from raftsched.api.jobs.messages import serialized_job
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model.errors import OutcomeUnknown, RaftschedError
-from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, get_one_offs_as_created
+from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, new_one_off
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.state.rules.requests.generated_ids import tags_of
 from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.meta import id_gaps
 from raftsched.v1 import audit_pb2, job_pb2
 
 _TIMEOUT_RESOLUTION_S = 0.02
 
 # A send's result, and its job as `read_created` returns it.
-Applied = tuple[Result, ListedJob | None]
+_Read = tuple[Result, ListedJob | None]
+# The same with the serialized job.
+Applied = tuple[Result, bytes | None]
 # What the response to a valid send needs of it: its serialized profile, payload, job key and `id_only`.
 _Valid = tuple[bytes, bytes, str, bool]
 
@@ -87,9 +90,9 @@ class SendBatches:
         loop, calls = asyncio.get_running_loop(), [call for call in self._arrived if not call.applied.done()]
         self._arrived = []
         # Calls with about the same timeout share a timer.
-        alike: dict[int, list[_Call]] = {}
+        alike: dict[float, list[_Call]] = {}
         for call in calls:
-            alike.setdefault(round(call.timeout_s / _TIMEOUT_RESOLUTION_S), []).append(call)
+            alike.setdefault(call.timeout_s // _TIMEOUT_RESOLUTION_S, []).append(call)
         timers = [loop.call_later(some[0].timeout_s, _expire, some) for some in alike.values()]
         try:
             applied = await self._submit_all(calls) if calls else []
@@ -114,7 +117,7 @@ class SendBatches:
         if valid := [one for one in converted if isinstance(one, tuple)]:
             timeout_s = max([call.timeout_s for call in calls])
             result, found = await self._gate.submit_creates(command, partial(_read_each, valid), timeout_s)
-            applied = found or [(result, None)] * len(valid)
+            applied = serialized(found) if found else [(result, None)] * len(valid)
         of_valid = iter(applied)
         return [next(of_valid) if isinstance(one, tuple) else (Rejected(one), None) for one in converted]
 
@@ -126,7 +129,7 @@ def _convert(
     builder = CommandBuilder(now_ms, allows_keys=True)
     try:
         request_ids = [_checked_id(send.request) for _, send in sends]
-        builder.add_all([*map(JobParts.FromString, [send.serialized_job for _, send in sends])])
+        builder.add_all(parts_of_serialized([send.serialized_job for _, send in sends]))
     except RaftschedError:
         if half := len(sends) // 2:
             return _convert(sends[:half], now_ms, many) + _convert(sends[half:], now_ms, many)
@@ -174,19 +177,21 @@ def _expire(calls: Sequence[_Call]) -> None:
             call.applied.set_result([(Rejected(OutcomeUnknown()), None)] * len(call.sends))
 
 
-def _read_each(sends: Sequence[_Valid], view: View, created: Result) -> list[Applied]:
+def _read_each(sends: Sequence[_Valid], view: View, created: Result) -> list[_Read]:
     assert isinstance(created, CreatedEach)
-    each = [*zip(sends, created.results, strict=True)]
-    # The id of each send's job if that is new, has no job key, and is wanted whole. Otherwise 0.
-    plain = [
-        result.job_ids[0] if isinstance(result, JobsCreated) and not (id_only or job_key or result.existed) else 0
-        for (_, _, job_key, id_only), result in each
-    ]
-    records = get_one_offs_as_created(view, {job: send[:2] for job, send in zip(plain, sends, strict=True) if job})
-    return [
-        (result, records.get(job) if job else read_created(view, result, id_only=id_only))
-        for ((_, _, _, id_only), result), job in zip(each, plain, strict=True)
-    ]
+    applied, gaps = list[_Read](), id_gaps.in_force(view)
+    for (profile, payload, job_key, id_only), result in zip(sends, created.results, strict=True):
+        if isinstance(result, JobsCreated) and result.rows and not (id_only or job_key):
+            job = result.job_ids[0]
+            applied.append((result, new_one_off(view, job, result.rows[job], profile, payload, gaps)))
+        else:
+            applied.append((result, read_created(view, result, id_only=id_only)))
+    return applied
+
+
+def serialized(found: Iterable[_Read]) -> list[Applied]:
+    """Serializes a batch's jobs together. Between the writes of responses, the processor's caches would be cold."""
+    return [(result, job and serialized_job(job)) for result, job in found]
 
 
 def read_created(view: View, result: Result, *, id_only: bool = False) -> ListedJob | None:

@@ -18,6 +18,7 @@ from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
 from raftsched.api.calls.level_wait import require_level
+from raftsched.api.calls.outcomes import Outcome, serialize_outcomes
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.trace_context import joined_trace
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
@@ -73,32 +74,34 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self._schedules = NamedSchedules(gate, wall_ms)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
-        response = job_pb2.CreateJobResponse()
-        if errors := await self._creator.create_each([Send(request)], [response], context):
+        (response,) = await self._creator.create_each([Send(request)], context)
+        if isinstance(response, RaftschedError):
             # The callers of one round may share an error.
-            raise copy.copy(errors[0])
-        return response
+            raise copy.copy(response)
+        return job_pb2.CreateJobResponse.FromString(response)
 
     async def BulkCreateJobs(
         self, request: job_pb2.BulkCreateJobsRequest, context: RpcContext
     ) -> job_pb2.BulkCreateJobsResponse:
         refuse_own_unknown_fields(request)
         _check_count(request.requests, "requests")
-        began_s, response = monotonic(), job_pb2.BulkCreateJobsResponse()
-        sends = [Send(one) for one in request.requests]
-        errors = await self._creator.create_each(sends, [response.outcomes.add().created for _ in sends], context)
-        for at, error in errors.items():
-            _refuse(response.outcomes[at], error, context, _BULK_METHOD, began_s)
-        return response
+        began_s = monotonic()
+        responses = await self._creator.create_each([Send(one) for one in request.requests], context)
+        outcomes = [
+            one if isinstance(one, bytes) else _refusal(one, context, _BULK_METHOD, began_s) for one in responses
+        ]
+        return job_pb2.BulkCreateJobsResponse.FromString(serialize_outcomes(outcomes))
 
-    async def SendJobs(self, request: job_pb2.SendJobsRequest, context: RpcContext) -> job_pb2.SendJobsResponse:  # type: ignore[override]
+    async def SendJobs(self, request: job_pb2.SendJobsRequest, context: RpcContext) -> list[Outcome]:  # type: ignore[override]
         """Handles one message of the stream; see api/calls/send_streams.py."""
         refuse_own_unknown_fields(request)
         _check_count(sends := request.sends[:], "sends")
-        began_s, call, response = monotonic(), call_of(context), job_pb2.SendJobsResponse()
-        admitted, outcomes, changes = [], [], []
-        for send in sends:
-            outcome = response.outcomes.add()
+        began_s, call = monotonic(), call_of(context)
+        outcomes: list[Outcome] = [b""] * len(sends)
+        # By their position.
+        admitted: dict[int, Send] = {}
+        changes: dict[int, job_pb2.ChangeSchedulesRequest] = {}
+        for at, send in enumerate(sends):
             is_change = send.HasField("change_schedules")
             try:
                 refuse_own_unknown_fields(send)
@@ -107,35 +110,30 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
                 if call is not None:
                     await call.guard.admit_part(call, send.change_schedules if is_change else send.request)
             except RaftschedError as error:
-                _refuse(outcome, error, context, SEND_JOBS, began_s)
+                outcomes[at] = _refusal(error, context, SEND_JOBS, began_s)
                 continue
             if is_change:
-                changes.append((send.change_schedules, outcome))
+                changes[at] = send.change_schedules
             else:
                 trace = send.traceparent and joined_trace(send.traceparent, send.tracestate)
-                admitted.append(Send(send.request, trace, send.id_only))
-                outcomes.append(outcome)
+                admitted[at] = Send(send.request, trace, send.id_only)
         if admitted:
-            errors = await self._creator.create_each(admitted, [one.created for one in outcomes], context)
-            for at, failure in errors.items():
-                _refuse(outcomes[at], failure, context, SEND_JOBS, began_s)
-        if len(changes) == 1:
-            await self._change_part(*changes[0], context, began_s)
-        elif changes:
-            await asyncio.gather(*(self._change_part(*one, context, began_s) for one in changes))
-        return response
+            for at, one in zip(admitted, await self._creator.create_each([*admitted.values()], context), strict=True):
+                outcomes[at] = one if isinstance(one, bytes) else _refusal(one, context, SEND_JOBS, began_s)
+        if changes:
+            parts = [self._change_part(one, context, began_s) for one in changes.values()]
+            changed = await asyncio.gather(*parts) if len(parts) > 1 else [await parts[0]]
+            for at, outcome in zip(changes, changed, strict=True):
+                outcomes[at] = outcome
+        return outcomes
 
     async def _change_part(
-        self,
-        request: job_pb2.ChangeSchedulesRequest,
-        outcome: job_pb2.CreateOutcome,
-        context: RpcContext,
-        began_s: float,
-    ) -> None:
+        self, request: job_pb2.ChangeSchedulesRequest, context: RpcContext, began_s: float
+    ) -> job_pb2.CreateOutcome:
         try:
-            outcome.changed_schedules.CopyFrom(await self._schedules.change(request, context))
+            return job_pb2.CreateOutcome(changed_schedules=await self._schedules.change(request, context))
         except RaftschedError as error:
-            _refuse(outcome, error, context, SEND_JOBS, began_s)
+            return _refusal(error, context, SEND_JOBS, began_s)
 
     async def ChangeSchedules(
         self, request: job_pb2.ChangeSchedulesRequest, context: RpcContext
@@ -277,12 +275,10 @@ def _check_count(requests: Sequence[object], field: str) -> None:
         )
 
 
-def _refuse(
-    outcome: job_pb2.CreateOutcome, error: RaftschedError, context: RpcContext, method: str, began_s: float
-) -> None:
-    """Writes an error to the outcome, and to the access log."""
+def _refusal(error: RaftschedError, context: RpcContext, method: str, began_s: float) -> job_pb2.CreateOutcome:
+    """Writes an error to the access log, and returns its outcome."""
     log_refusal(context, method, began_s, error)
-    outcome.error.CopyFrom(outcome_error(error))
+    return job_pb2.CreateOutcome(error=outcome_error(error))
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> WholeJob:

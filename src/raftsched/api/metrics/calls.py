@@ -34,19 +34,20 @@ class CallMeters:
     @contextmanager
     def timed(self, method: str | None) -> Iterator[None]:
         """Measures the call in the block. Without `method` it is only counted, as a long poll is."""
-        began_s = monotonic()
+        began_s, name = monotonic(), method and method.rpartition("/")[2]
         try:
             yield
         except BaseException as error:
-            self.record(method, code_name(error), began_s)
+            self.record(name, code_name(error), began_s)
             raise
-        self.record(method, "OK", began_s)
+        self.record(name, "OK", began_s)
 
-    def record(self, method: str | None, code: str, began_s: float) -> None:
+    def record(self, name: str | None, code: str, began_s: float) -> None:
+        """`name` is that of the method, without its service."""
         now_s = monotonic()
         self._by_code[code,].add()
-        if method is not None:
-            self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
+        if name is not None:
+            self._durations.of((name, code), int(now_s * 1000)).observe(now_s - began_s)
 
     def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
         yield counters("rpcs_total", "Completed gRPC and REST calls, excluding streams.", ["code"], self._by_code)

@@ -124,8 +124,7 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
     if decision:
         created = write_sends(context, command, jobs, decision, schedules)
     else:
-        first = write_jobs(context, jobs, interned, schedules)
-        created = JobsCreated(range(first, first + len(jobs.profiles)), existed=False)
+        created = write_jobs(context, jobs, interned, schedules)
     job_ids = created.job_ids
     if plan is not None:
         new_edges.write(context, plan, job_ids)

@@ -34,6 +34,7 @@ class _Request:
     position: int
     asked: command_pb2.CreateRequest
     job: command_pb2.NewJob
+    name: str
     key: bytes
     fingerprint: bytes
     schedule: bytes
@@ -77,12 +78,14 @@ def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) ->
     repeating: list[_Request] = []
     seen: set[bytes | str] = set()
     for position, asked in enumerate(every):
-        one = _Request(position, asked, asked.job, asked.key, asked.fingerprint, asked.schedule, asked.audit)
-        if len(one.key) != _KEY_BYTES or len(one.fingerprint) != FINGERPRINT_BYTES or one.job.upstream_positions:
+        job = asked.job
+        one = _Request(position, asked, job, job.name, asked.key, asked.fingerprint, asked.schedule, asked.audit)
+        if len(one.key) != _KEY_BYTES or len(one.fingerprint) != FINGERPRINT_BYTES or job.upstream_positions:
             raise InvalidField("must have a request id, and refer to no other request", field=f"requests[{position}]")
-        unique = one.key, one.job.name or one.key
-        (first if seen.isdisjoint(unique) else repeating).append(one)
-        seen.update(unique)
+        (repeating if one.key in seen or one.name in seen else first).append(one)
+        seen.add(one.key)
+        if one.name:
+            seen.add(one.name)
     _check_nested(first + repeating)
     creation = _Creation(context, command.fire_below)
     creation.create(first)
@@ -118,7 +121,7 @@ class _Creation:
             if one.key in known:
                 checksum = checksum_of(self._context, (one.job.payload,))
                 self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
-        for one in [one for one in requests if one.job.name and one.key not in known]:
+        for one in [one for one in requests if one.name and one.key not in known]:
             if refusal := answers.earlier_answer(self._context, one.key + one.fingerprint):
                 self.results[one.position] = Rejected(refusal)
         if not (new := [one for one in requests if one.position not in self.results]):
@@ -150,7 +153,9 @@ class _Creation:
         newest_job = context.state.jobs
         created = write_create(context, checked)
         made = [
-            JobsCreated([job], False, [True]) if is_merged else JobsCreated(range(job, job + 1), False)
+            JobsCreated([job], False, [True])
+            if is_merged
+            else JobsCreated(range(job, job + 1), False, (), created.rows)
             for job, is_merged in zip(created.job_ids, created.merged or [False] * len(requests), strict=True)
         ]
         self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
@@ -175,7 +180,7 @@ class _Creation:
 def _may_conflict(one: _Request) -> bool:
     """Whether a well-formed request can fail because of other jobs, or of calendars."""
     is_restricted = command_pb2.KeyPolicy.FromString(one.asked.key_policy).queues
-    return bool(is_restricted or one.job.name or one.schedule or one.job.upstreams)
+    return bool(is_restricted or one.name or one.schedule or one.job.upstreams)
 
 
 def _joined(requests: Sequence[_Request], fire_below: int) -> command_pb2.CreateJobs:

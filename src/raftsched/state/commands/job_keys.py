@@ -40,9 +40,10 @@ def write_sends(
         return _write_uncontested(context, command, jobs, decision.uncontested)
     writer, tables = context.writer, context.tables
     absorbing = [decision.absorbing[job] for job in sorted(decision.absorbing)]
+    job_rows = None
     if decision.new:
         values = _values(jobs, decision.new)
-        write_jobs(context, values, intern_profiles(context, values, command), schedules)
+        job_rows = write_jobs(context, values, intern_profiles(context, values, command), schedules).rows
     keyed = [one for one in (*absorbing, *decision.new) if one.digest]
     extra_keys = [keys.extra(keys.pack_id(one.job), keys.EXTRA_KEY) for one in keyed]
     extras = [key_rows.pack(one.digest, one.sends, one.sent_ms, one.text) for one in keyed]
@@ -53,7 +54,7 @@ def write_sends(
     if replaced := [one for one in absorbing if one.send >= 0]:
         values = _values(jobs, replaced)
         replacing.replace(context, replaced, values, intern_profiles(context, values, command))
-    return JobsCreated(decision.job_ids, existed=False, merged=decision.merged if any(decision.merged) else ())
+    return JobsCreated(decision.job_ids, False, decision.merged if any(decision.merged) else (), job_rows)
 
 
 def _write_uncontested(
@@ -64,13 +65,13 @@ def _write_uncontested(
         asked_ms if policy.max_delay_ms is None else min(asked_ms, now_ms + policy.max_delay_ms)
         for asked_ms, (_, _, policy) in zip(jobs.due_ms, sends, strict=True)
     ]
-    first = write_jobs(context, replace(jobs, due_ms=due_ms), intern_profiles(context, jobs, command), [])
-    packed_jobs = id_columns.pack_id_range(first, len(sends))
+    created = write_jobs(context, replace(jobs, due_ms=due_ms), intern_profiles(context, jobs, command), [])
+    packed_jobs = id_columns.pack_id_range(created.job_ids[0], len(sends))
     extras = [key_rows.pack(digest, 1, now_ms, text) for digest, text, _ in sends]
     writer.put_many(tables.extras, [keys.extra(packed_job, keys.EXTRA_KEY) for packed_job in packed_jobs], extras)
     job_of = {digest: packed_job for (digest, _, _), packed_job in zip(sends, packed_jobs, strict=True)}
     writer.put_many(tables.job_keys, digests := sorted(job_of), [*map(job_of.__getitem__, digests)])
-    return JobsCreated([*range(first, first + len(sends))], existed=False)
+    return replace(created, job_ids=[*created.job_ids])
 
 
 def end_jobs(context: ApplyContext, decision: Decision) -> None:

@@ -57,8 +57,8 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             job_ids, merged = write_sends(context, create, made, decision, []).job_ids, decision.merged
             end_jobs(context, decision)
         else:
-            first = write_jobs(context, made, intern_profiles(context, made, create), [])
-            job_ids, merged = range(first, first + len(new)), [False] * len(new)
+            job_ids = write_jobs(context, made, intern_profiles(context, made, create), []).job_ids
+            merged = [False] * len(new)
         requests = [
             Known(fingerprints[number], [job], [True])
             if is_merged

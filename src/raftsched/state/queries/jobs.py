@@ -3,7 +3,6 @@
 A job's settings are in its profile, an interned row that all jobs with the same settings share.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import TypeVar
@@ -133,19 +132,12 @@ def get_job_as_created(view: View, job: int) -> ListedJob | None:
     return listed_record(view, job, job_row)
 
 
-def get_one_offs_as_created(view: View, sent: Mapping[int, tuple[bytes, bytes]]) -> dict[int, ListedJob]:
-    """Like `get_job_as_created` for one-offs without job keys, by id.
-
-    `sent` has each job's serialized profile and its payload, which need not be read then.
-    """
-    records, gaps = {}, id_gaps.in_force(view) if sent else []
-    for packed_job, job_row in job_table.get_many(view, map(keys.pack_id, sent)):
-        profile, payload = sent[job := int.from_bytes(packed_job)]
-        row = rows.JobRow.unpack(job_row)
-        row.state, row.last_execution = rows.JOB_WAITING, 0
-        record = ListedJob(job, row, job_pb2.JOB_STATE_SCHEDULED, profile, None)
-        records[job] = _with_etag(view, record, job_row, gaps, payload)
-    return records
+def new_one_off(
+    view: View, job: int, job_row: bytes, profile: bytes, payload: bytes, gaps: list[id_gaps.Gap]
+) -> ListedJob:
+    """Like `get_job_as_created` for a one-off without a job key, given its row, serialized profile and payload."""
+    record = ListedJob(job, rows.JobRow.unpack(job_row), job_pb2.JOB_STATE_SCHEDULED, profile, None)
+    return _with_etag(view, record, job_row, gaps, payload)
 
 
 def waiting_job_of_key(view: View, namespace: str, handler: str, key: str) -> int:

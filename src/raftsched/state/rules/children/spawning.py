@@ -142,7 +142,8 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> tuple[comman
         ]
         jobs = replace(jobs, due_ms=due_ms)
     context.trace = page.trace
-    first, size = write_jobs(context, jobs, intern_profiles(context, jobs, page.create_jobs), []), len(jobs.profiles)
+    job_ids = write_jobs(context, jobs, intern_profiles(context, jobs, page.create_jobs), []).job_ids
+    first, size = job_ids[0], len(job_ids)
     context.trace = ""
     families.put_range(context.writer, ChildRange(spawn.family, spawn.number, spawn.created, first, size))
     families.put_spawn(context.writer, spawn._replace(created=spawn.created + size))

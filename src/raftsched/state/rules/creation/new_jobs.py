@@ -9,6 +9,7 @@ from collections import Counter
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.schedule_interning import InternedSchedule
+from raftsched.state.results import JobsCreated
 from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
@@ -42,8 +43,8 @@ def write_jobs(
     jobs: JobColumns,
     profile_ids: list[int],
     schedules: list[InternedSchedule | None],
-) -> int:
-    """Writes the rows of all jobs, and returns the id of the first. The jobs get consecutive ids."""
+) -> JobsCreated:
+    """Writes the rows of all jobs, which get consecutive ids."""
     first = context.state.jobs + 1
     now_ms = context.now_ms
     job_rows = []
@@ -94,4 +95,4 @@ def write_jobs(
         extra_keys = [keys.extra(packed_jobs[number], keys.EXTRA_DELAYED) for number in delayed]
         writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])
     context.state.jobs += len(job_rows)
-    return first
+    return JobsCreated(range(first, first + len(job_rows)), False, rows=dict(enumerate(job_rows, first)))
