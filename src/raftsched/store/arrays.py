@@ -12,8 +12,7 @@ The hot path tests a mask with `True in mask.tobytes()` or `False in mask.tobyte
 `np.count_nonzero` takes several times as long, and `any` and `all` longer still.
 """
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Sized
 from itertools import pairwise
 from typing import Any
 
@@ -36,6 +35,25 @@ FEW_RECORDS = 256
 
 def ints(values: Sequence[int] | NDArray[Any]) -> Ints:
     return np.asarray(values, np.int64)
+
+
+def constant(value: int) -> Ints:
+    """Returns a number for arithmetic with Ints. Converting a Python int takes as long as adding two short arrays."""
+    return np.array(value, np.int64)
+
+
+ZERO, ONE = constant(0), constant(1)
+
+
+def filled(count: int, value: int) -> Ints:
+    """Like `np.full`, at half its fixed cost."""
+    found = np.empty(count, np.int64)
+    found.fill(value)
+    return found
+
+
+def lengths(items: Sequence[Sized]) -> Ints:
+    return np.fromiter(map(len, items), np.int64, len(items))
 
 
 def id_range(first: int, count: int) -> Ints:
@@ -80,11 +98,17 @@ def sorted_order(records: Records) -> Ints:
 def stable_order(values: Ints) -> Ints:
     """Returns the positions that sort the values. Equal values keep their order.
 
-    NumPy sorts values several times as fast as positions. So each value carries its position, if it has bits to spare.
+    NumPy sorts 16-bit numbers fastest, by radix. It sorts wider values several times as fast as their positions, so
+    each of those carries its position, if it has bits to spare.
     """
-    if values.size <= FEW_RECORDS or int(np.bitwise_or.reduce(values)) >> (63 - (bits := values.size.bit_length())):
+    if values.size <= FEW_RECORDS:
         return values.argsort(kind="stable")
-    combined = values << bits | id_range(0, values.size)
+    spread_bits, bits = (largest(values) - (lowest := smallest(values))).bit_length(), values.size.bit_length()
+    if spread_bits <= 16:
+        return (values - lowest).astype(np.uint16).argsort(kind="stable")
+    if spread_bits + bits > 63:
+        return values.argsort(kind="stable")
+    combined = values - lowest << bits | id_range(0, values.size)
     combined.sort()
     return combined & (1 << bits) - 1
 
@@ -99,16 +123,22 @@ def run_starts(values: Ints) -> Ints:
     return is_start.nonzero()[0]
 
 
-def distinct(values: Ints) -> Ints:
-    """Returns the distinct values in ascending order."""
+def ascending(values: Ints) -> Ints:
+    """Like `np.sort`, at half its fixed cost."""
     ordered = values.copy()
     ordered.sort()
+    return ordered
+
+
+def distinct(values: Ints) -> Ints:
+    """Returns the distinct values in ascending order."""
+    ordered = ascending(values)
     return ordered[run_starts(ordered)] if ordered.size > 1 else ordered
 
 
 def is_among(values: Ints, members: Ints) -> Mask:
     """Like `np.isin`, which has a far higher fixed cost. There must be at least one member."""
-    ordered = np.sort(members)
+    ordered = ascending(members)
     found: Mask = ordered.take(ordered.searchsorted(values), mode="clip") == values
     return found
 
@@ -145,7 +175,7 @@ def value_counts(values: Ints) -> tuple[Ints, Ints]:
     """Returns the distinct values in ascending order, and how often each occurs."""
     if values.size == 1:
         return values, ints([1])
-    ordered = np.sort(values)
+    ordered = ascending(values)
     starts = run_starts(ordered)
     return ordered[starts], run_lengths(starts, values.size)
 
@@ -153,7 +183,10 @@ def value_counts(values: Ints) -> tuple[Ints, Ints]:
 def counts_by_value(values: Ints) -> dict[int, int]:
     """Returns how often each value occurs, in ascending order of value."""
     if values.size <= _FEW_VALUES:
-        return dict(Counter(sorted(values.tolist()))) if values.size != 1 else {values.item(): 1}
+        by_value: dict[int, int] = {}
+        for value in sorted(values.tolist()):
+            by_value[value] = by_value.get(value, 0) + 1
+        return by_value
     found, counts = value_counts(values)
     return dict(zip(found.tolist(), counts.tolist(), strict=True))
 

@@ -228,13 +228,15 @@ class Writer:
 
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, self._store.codecs[table].encode(key, value), db=table)
-        self._hash.update(self._tags[table] + key + value)
+        self._hash.update(self._tags[table] + key)
+        self._hash.update(value)
         self._written[table].append(key)
         self.written_rows += 1
 
     def note(self, table: lmdb._Database, change: bytes) -> None:
         """Adds the description of a change to the digest, in place of the large rows that `put_noted` then writes."""
-        self._hash.update(self._tags[table] + b"~" + change)
+        self._hash.update(self._tags[table] + b"~")
+        self._hash.update(change)
 
     def put_noted(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, self._store.codecs[table].encode(key, value), db=table)

@@ -27,3 +27,11 @@ def test_records_sort_by_their_bytes_and_equal_ones_keep_their_order(
 def test_equal_numbers_keep_their_order(count: int, extreme: int) -> None:
     values = random.Random(count).choices([0, 1, extreme], k=count)
     assert arrays.stable_order(arrays.ints(values)).tolist() == sorted(range(count), key=values.__getitem__)
+
+
+@pytest.mark.parametrize("lowest", [0, -70_000, 1 << 62, -1 << 63])
+@pytest.mark.parametrize("spread", [1, 1 << 16, (1 << 16) + 1, 1 << 40, 1 << 62])
+def test_numbers_sort_alike_wherever_they_lie(lowest: int, spread: int) -> None:
+    rng = random.Random(spread)
+    values = [lowest + rng.choice((0, spread - 1, rng.randrange(spread))) for _ in range(2 * arrays.FEW_RECORDS)]
+    assert arrays.stable_order(arrays.ints(values)).tolist() == sorted(range(len(values)), key=values.__getitem__)

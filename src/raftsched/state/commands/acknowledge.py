@@ -163,8 +163,8 @@ def check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
 def _check_results(results: Sequence[bytes], field: str, count: int, max_bytes: int) -> None:
     if len(results) != count:
         raise InvalidField(f"has {len(results)} results for {count} executions", field=field)
-    longest = max(map(len, results))
-    if longest > max_bytes:
+    # Their total is quicker to find than the longest.
+    if len(b"".join(results)) > max_bytes and (longest := max(map(len, results))) > max_bytes:
         raise InvalidField(
             f"{longest:,} bytes are too many; at most {max_bytes:,} are allowed",
             field=field,

@@ -381,15 +381,15 @@ def _fetch(context: ApplyContext, selected: Ints) -> ExecutionBatch:
 
 def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> Measured:
     """Reads the progress of executions, and applies the bounds on a whole selection."""
-    fitting, sizes, ids = found.ids.size, found.payload_bytes, found.ids.tolist()
+    fitting, sizes = found.ids.size, found.payload_bytes
     if upstreams.any_depends(context, found):
         counts = arrays.ints(upstreams.count_each(context, found))
         fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
         sizes = sizes + upstreams.BYTES_EACH * counts
     if payload_bytes_limit and np.add.reduce(sizes) > payload_bytes_limit:
         fitting = min(fitting, _count_within(payload_bytes_limit, sizes))
-    if progress := notes.progress_of(context, ids) if ids else {}:
-        reported = [*map(progress.get, ids)]
+    if progress := notes.progress_of(context, found.ids):
+        reported = [*map(progress.get, found.ids.tolist())]
         fitting = min(fitting, _count_within(MAX_WITH_PROGRESS, arrays.ints([row is not None for row in reported])))
         sizes = sizes + arrays.ints([len(row.value) + len(row.message) if row else 0 for row in reported])
     return Measured(found, progress, sizes, fitting)

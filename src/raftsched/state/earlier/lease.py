@@ -58,7 +58,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     _add_lease_block(context, command.session, batch)
     if not context.is_own:
         return nothing(context, command.session)
-    return results_of(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))[0]
+    return results_of(context, batch, [block], notes.progress_of(context, batch.ids))[0]
 
 
 def _add_lease_block(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:

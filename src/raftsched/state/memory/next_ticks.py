@@ -55,7 +55,8 @@ class NextTicks:
         next_ms: Ints = ticks_ms + intervals["every_ms"]
         next_ms[next_ms > intervals["until_ms"]] = 0
         if len(cron := (intervals["every_ms"] == 0).nonzero()[0]):
-            cron = cron[np.lexsort((ticks_ms[cron], schedules[cron]))]
+            # Jobs fire in order of time, so this also puts the equal ticks of a schedule side by side.
+            cron = cron[arrays.stable_order(schedules[cron])]
             next_ms[cron] = self._from_tables(schedules[cron], ticks_ms[cron])
         return next_ms
 

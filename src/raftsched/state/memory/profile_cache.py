@@ -1,9 +1,9 @@
 """Reads profiles for commands, and caches them: as columns for batches, and as objects for single jobs."""
 
 import struct
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import filterfalse
+from typing import TypeVar
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from raftsched.state.memory.profiles import Profile
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.id_cache import IdCache
+from raftsched.store.id_columns import picked
 from raftsched.store.jobs import profile_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import worker_pb2
@@ -28,6 +29,8 @@ FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 _WORKER_SETTINGS = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
 
+T = TypeVar("T")
+
 
 class ProfileCache:
     """The part of the catalog that reads profiles. Only the core thread uses it.
@@ -35,8 +38,8 @@ class ProfileCache:
     Invariants:
 
     * An interned row never changes, and leaves the caches when it is removed, so a cached value is never stale.
-    * `_columns` and `_settings_numbers` hold numbers of `_settings`, so they are cleared with it. That happens
-      only between commands, and in Sweep.
+    * `_columns`, `_settings_numbers` and `_for_workers` hold numbers of `_settings`, so they are cleared with it. That
+      happens only between commands, and in Sweep.
     """
 
     def __init__(self, writer: Writer, *, by_namespace: bool) -> None:
@@ -52,6 +55,8 @@ class ProfileCache:
         self._settings = SettingsTable()
         # The numbers in `_settings`, by the interned id of the settings.
         self._settings_numbers: dict[int, int] = {}
+        # The settings as workers get them, by their number.
+        self._for_workers: dict[int, bytes] = {}
         self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
         self._tenant_names: dict[int, str] = {}
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
@@ -133,31 +138,28 @@ class ProfileCache:
         if len(joined := b"".join(found)) > profile_rows.NARROW.size * len(found):
             # Some are *whole* rows of levels 1 to 3, which have a copy of the settings instead of their id.
             stored = [profile_rows.resolve(self._writer, row) for row in found]
-            numbers = self._settings.numbers([one.settings_row for one in stored])
-            fields = [(one.concurrency_key, one.tenant, number) for one, number in zip(stored, numbers, strict=True)]
+            decoded = self._settings.numbers([one.settings_row for one in stored])
+            fields = [(one.concurrency_key, one.tenant, number) for one, number in zip(stored, decoded, strict=True)]
             return np.array(fields, PROFILE_COLUMNS)
         records = np.frombuffer(joined, _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
-        settings_ids = records["settings"].tolist()
-        if missing := [*set(settings_ids).difference(self._settings_numbers)]:
-            numbers = self._settings.numbers(self._interned(keys.SETTINGS, missing))
-            self._settings_numbers.update(zip(missing, numbers, strict=True))
-        records["settings"] = np.fromiter(map(self._settings_numbers.__getitem__, settings_ids), np.uint32)
+        numbers = _cached(self._settings_numbers, records["settings"].tolist(), self._numbers_of)
+        records["settings"] = np.fromiter(numbers, np.uint32, len(records))
         return records
 
-    def worker_settings(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
+    def _numbers_of(self, settings_ids: Iterable[int]) -> list[int]:
+        return self._settings.numbers(self._interned(keys.SETTINGS, settings_ids))
+
+    def worker_settings(self, profile_ids: Ints) -> tuple[Sequence[bytes], Sequence[str]]:
         """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""
         columns = self.columns(profile_ids)
-        settings, tenants = columns["settings"], columns["tenant"].tolist()
-        try:
-            names = [*map(self._tenant_names.__getitem__, tenants)]
-        except KeyError:
-            missing = [*set(tenants).difference(self._tenant_names)]
-            found = map(bytes.decode, self._interned(keys.TENANT, missing))
-            self._tenant_names.update(zip(missing, found, strict=True))
-            names = [*map(self._tenant_names.__getitem__, tenants)]
-        distinct = arrays.distinct(settings)
-        encoded = [_encode_for_worker(self._settings.decoded[number].serialized) for number in distinct.tolist()]
-        return np.array(encoded, object)[distinct.searchsorted(settings)].tolist(), names
+        settings, tenants = columns["settings"].tolist(), columns["tenant"].tolist()
+        return _cached(self._for_workers, settings, self._encoded), _cached(self._tenant_names, tenants, self._names)
+
+    def _encoded(self, numbers: Iterable[int]) -> Iterable[bytes]:
+        return [_encode_for_worker(self._settings.decoded[number].serialized) for number in numbers]
+
+    def _names(self, tenants: Iterable[int]) -> Iterable[str]:
+        return map(bytes.decode, self._interned(keys.TENANT, tenants))
 
     def _interned(self, kind: int, numbers: Iterable[int]) -> list[bytes]:
         return self._writer.get_all(self._tables.interned, [keys.interned_text(kind, number) for number in numbers])
@@ -176,7 +178,16 @@ class ProfileCache:
         return [*map(self._settings.traits.__getitem__, numbers.tolist())]
 
 
-@lru_cache(maxsize=2_048)
+def _cached(cache: dict[int, T], numbers: list[int], load: Callable[[list[int]], Iterable[T]]) -> Sequence[T]:
+    """Returns the value of each number. Those that the cache lacks are loaded together."""
+    try:
+        return picked(cache, numbers)
+    except KeyError:
+        missing = [*set(numbers).difference(cache)]
+        cache.update(zip(missing, load(missing), strict=True))
+        return picked(cache, numbers)
+
+
 def _encode_for_worker(serialized: bytes) -> bytes:
     message = command_pb2.Profile.FromString(serialized)
     settings = {name: getattr(message, name) for name in _WORKER_SETTINGS}

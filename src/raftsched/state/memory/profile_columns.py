@@ -5,7 +5,7 @@ many profiles share and which this module calls the *settings*.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import filterfalse
 from operator import attrgetter
@@ -105,11 +105,13 @@ class ProfileColumns:
         self._records = records
         self._table = table
         self._settings = records["settings"].astype(np.int64)
-        by_number = _counts_in_order(table.columns["traits"].values[self._settings])
-        # The position in `SettingsTable.traits` of each key of `counts`.
-        self._traits_numbers = [*by_number]
+        # Positions in `SettingsTable.traits`: for each item, and for each key of `counts`.
+        self._traits = table.columns["traits"].values[self._settings]
+        self._traits_numbers, counts = _counts_in_order(self._traits)
         # The distinct traits in order of first appearance, each with its number of items.
-        self.counts: Mapping[Traits, int] = {table.traits[number]: by_number[number] for number in by_number}
+        self.counts: Mapping[Traits, int] = dict(
+            zip(map(table.traits.__getitem__, self._traits_numbers), counts, strict=True)
+        )
 
     def __len__(self) -> int:
         return len(self._records)
@@ -124,26 +126,32 @@ class ProfileColumns:
 
     def each(self, value_of: Callable[[Traits], int]) -> Ints:
         """Returns `value_of` the traits of each item. It is called once for each key of `counts`, in that order."""
-        values = arrays.ints([value_of(traits) for traits in self.counts])
+        return self._spread(arrays.ints([value_of(traits) for traits in self.counts]))
+
+    def positions(self) -> Ints:
+        """Returns the position in `counts` of each item's traits."""
+        return self._spread(arrays.id_range(0, len(self.counts)))
+
+    def _spread(self, values: Ints) -> Ints:
         if len(values) == 1:
             return values.repeat(len(self))
         by_number = np.empty(len(self._table.traits), np.int64)
         by_number[self._traits_numbers] = values
-        return by_number[self["traits"]]
+        return by_number[self._traits]
 
     def settings(self) -> list[profiles.Profile]:
         """Returns each item's settings as a `Profile`. Do not use its id, tenant, concurrency key or lane."""
         return [*map(self._table.decoded.__getitem__, self._settings.tolist())]
 
 
-def _counts_in_order(numbers: Ints) -> Mapping[int, int]:
-    """Returns how often each of these small numbers occurs, in order of first appearance."""
+def _counts_in_order(numbers: Ints) -> tuple[list[int], Iterable[int]]:
+    """Returns the distinct ones of these small numbers in order of first appearance, and how often each occurs."""
     if len(numbers) == 1:
-        return {numbers.item(): 1}
+        return [numbers.item()], [1]
     if len(numbers) <= _FEW_ITEMS:
-        return Counter(numbers.tolist())
+        return [*(counted := Counter(numbers.tolist()))], counted.values()
     counts = np.bincount(numbers)
-    firsts = np.full(len(counts), len(numbers), np.int64)
+    firsts = arrays.filled(len(counts), len(numbers))
     np.minimum.at(firsts, numbers, arrays.id_range(0, len(numbers)))
-    distinct = numbers[np.sort(firsts[counts > 0])]
-    return dict(zip(distinct.tolist(), counts[distinct].tolist(), strict=True))
+    distinct = numbers[arrays.ascending(firsts[counts > 0])]
+    return distinct.tolist(), counts[distinct].tolist()

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, fields
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -119,6 +120,7 @@ class Profile:
 
 
 _FIELD_NAMES = [field.name for field in fields(Profile)]
+_DERIVED = itemgetter(*_FIELD_NAMES[_FIELD_NAMES.index("source") : _FIELD_NAMES.index("_message")])
 
 
 @lru_cache(maxsize=1_024)
@@ -188,4 +190,5 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "concurrency_rate": message.concurrency_rate,
         "fifo": message.fifo,
     }
-    return tuple(map(rules.__getitem__, filter(rules.__contains__, _FIELD_NAMES)))
+    derived: tuple[Any, ...] = _DERIVED(rules)
+    return derived

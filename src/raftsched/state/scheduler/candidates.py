@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
 from itertools import chain, compress
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 
 import numpy as np
 
@@ -26,7 +26,6 @@ from raftsched.store import arrays
 
 # A window has this many more tenants than the priority gets slots.
 SPARE_TENANTS = 128
-_LANES: Callable[[TenantQueue], dict[int, Entries]] = attrgetter("lanes")
 _FIRST_ENTRY = itemgetter(slice(ENTRY_BYTES))
 
 
@@ -84,7 +83,7 @@ class Window:
         Each slot can go to another tenant. Prefetched executions are short, so for them enough lanes suffice.
         """
         self.extend_to(slots + SPARE_TENANTS)
-        if sum(map(len, self.lanes)) < count + SPARE_TENANTS:
+        if count > slots and sum(map(len, self.lanes)) < count + SPARE_TENANTS:
             self.extend_to(count + SPARE_TENANTS)
 
     def extend_to(self, size: int) -> None:
@@ -102,12 +101,15 @@ class Window:
                 del found[bisect_right(found, self._start) if self._wraps == 1 else 0 :]
             self.is_complete = not found
             self._position = found[-1] if found else self._position
-            misses += len(found) - self._add([*map(ready.tenants.__getitem__, found)])
+            misses += len(found) - self._add([ready.tenants[tenant] for tenant in found])
 
     def _add(self, queues: list[TenantQueue]) -> int:
         """Adds those of the tenants that can give an execution, and returns their number."""
-        may_be_blocked = self._allowance.has_default or self._allowance.limited or self._barred
-        lanes = [*map(self._open_lanes if may_be_blocked else _LANES, queues)]
+        if not (self._allowance.has_default or self._allowance.limited or self._barred):
+            self.tenants += queues
+            self.lanes += [queue.lanes for queue in queues]
+            return len(queues)
+        lanes = [*map(self._open_lanes, queues)]
         self.tenants += (added := [*compress(queues, lanes)])
         self.lanes += filter(None, lanes)
         return len(added)
@@ -184,32 +186,41 @@ class Candidates:
     """The lanes of some windows, as columns. The lanes of a tenant are in order of their oldest executions."""
 
     def __init__(self, windows: list[Window], allowance: Allowance) -> None:
-        self.windows = windows
-        self.tenants = [*chain(*[window.tenants for window in windows])]
-        own = [*chain(*[window.lanes for window in windows])]
+        self.windows, self._allowance = windows, allowance
+        self.tenants: list[TenantQueue] = []
+        own: list[dict[int, Entries]] = []
+        for window in windows:
+            self.tenants += window.tenants
+            own += window.lanes
         self.lane_ids = [*chain(*own)]
-        entries = [*chain(*map(dict.values, own))]
+        self._entries = entries = [*chain.from_iterable(map(dict.values, own))]
         # For each lane: the position of its tenant in `tenants`, and of its window in `windows`.
-        self.tenant_at = arrays.id_range(0, len(own)).repeat(np.fromiter(map(len, own), np.int64, len(own)))
+        self.tenant_at = arrays.id_range(0, len(own)).repeat(arrays.lengths(own))
         self.window_at = arrays.id_range(0, len(windows)).repeat([len(one.tenants) for one in windows])[self.tenant_at]
+        self._oldest = arrays.ints(np.frombuffer(b"".join(map(_FIRST_ENTRY, entries)), ENTRY)["execution"])
+        # Its position in `lane_ids`, whose order differs between replicas, and its number of executions.
+        self.id_at = ordered(self.tenant_at, self._oldest - arrays.smallest(self._oldest))
+        self.ready = arrays.lengths(entries)[self.id_at] // ENTRY_BYTES
+
+    @cached_property
+    def lanes(self) -> Lanes:
+        """What a division or a limit needs. Read it before any lane is popped."""
+        windows, allowance, entries = self.windows, self._allowance, self._entries
         groups = {group.keyless_lane: group.packed_ids for one in windows for group in one.ready.groups.values()}
-        handlers, namespaces, fifo = arrays.unpack(b"".join(map(groups.__getitem__, self.lane_ids))).reshape(-1, 3).T
+        handlers, namespaces, fifo = arrays.unpack(b"".join([groups[lane] for lane in self.lane_ids])).reshape(-1, 3).T
         packed = np.fromiter(entries, object, len(entries)) if np.count_nonzero(fifo) else np.empty(len(fifo), object)
         tenants = [queue.tenant for queue in self.tenants]
         has_weights = allowance.weights or allowance.has_default
-        weights = arrays.ints([*map(allowance.weight, tenants)]) if has_weights else np.ones(len(tenants), np.int64)
-        oldest = arrays.ints(np.frombuffer(b"".join(map(_FIRST_ENTRY, entries)), ENTRY)["execution"])
-        # The position in `lane_ids`, whose order differs between replicas.
-        self.id_at = ordered(self.tenant_at, oldest - arrays.smallest(oldest))
-        self.lanes = Lanes(
+        weights = arrays.ints([*map(allowance.weight, tenants)]) if has_weights else arrays.filled(len(tenants), 1)
+        return Lanes(
             queue=arrays.ints([window.ready.queue for window in windows])[self.window_at],
             rank=arrays.ints([window.rank for window in windows])[self.window_at],
             tenant=np.fromiter(tenants, np.int64, len(tenants))[self.tenant_at],
             weight=weights[self.tenant_at],
             handler=handlers[self.id_at],
             namespace=namespaces[self.id_at],
-            ready=np.fromiter(map(len, entries), np.int64, len(entries))[self.id_at] // ENTRY_BYTES,
-            oldest=oldest[self.id_at],
+            ready=self.ready,
+            oldest=self._oldest[self.id_at],
             fifo=fifo[self.id_at],
             entries=packed[self.id_at],
         )

@@ -73,7 +73,7 @@ class Circuits:
 
     def _keep(self, slot: int, circuit: Circuit) -> None:
         if slot not in self.by_slot:
-            add_count(self.kinds, Scope.of(slot).kind, 1)
+            add_count(self.kinds, scopes.kind_of(slot), 1)
         self.by_slot[slot] = circuit
         self._earliest_ms = min(self._earliest_ms, _expiry_ms(circuit))
         if not circuit.opened_ms:
@@ -96,7 +96,7 @@ class Circuits:
         """Removes circuits, and returns their slots."""
         for slot in (removed := sorted(slots)):
             del self.by_slot[slot]
-            add_count(self.kinds, Scope.of(slot).kind, -1)
+            add_count(self.kinds, scopes.kind_of(slot), -1)
             self._close(slot)
         if removed:
             self._writer.delete_each(self._writer.tables.meta, [*map(circuit_rows.work_key, removed)])
@@ -128,7 +128,7 @@ class Circuits:
 
     def covering(self, columns: Columns, wanted: Container[int]) -> Iterator[tuple[int, Ints]]:
         """Yields the `wanted` slots of circuits that cover any of the items, narrowest first, with their positions."""
-        kinds = {*self.kinds, *(Scope.of(slot).kind for slot in self.switched)}
+        kinds = {*self.kinds, *(scopes.kind_of(slot) for slot in self.switched)}
         for kind in [*filter(kinds.__contains__, scopes.KINDS)]:
             order = arrays.stable_order(ids := scopes.ids_of(kind, columns))
             bounds = [*arrays.run_starts(ids[order]).tolist(), len(order)]

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import numpy as np
 
 from raftsched.state.scheduler import scopes
+from raftsched.state.scheduler.candidates import Candidates
 from raftsched.state.scheduler.limits import Allowance, handler_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
@@ -45,13 +46,15 @@ class LimitedLanes:
     """The limits of queues, tenants and handlers during one pass of a lease. Counts have an item for each lane."""
 
     def __init__(
-        self, lanes: Lanes, allowance: Allowance, accounts: Accounts, reservations: Reservations | None
+        self, found: Candidates, allowance: Allowance, accounts: Accounts, reservations: Reservations | None
     ) -> None:
-        self._reservations = reservations
-        self._lanes, self._allowance, self._accounts = lanes, allowance, accounts
-        self._scopes = [*self._find_scopes()] if allowance.limited or allowance.has_default else []
+        self._allowance, self._accounts, self._reservations = allowance, accounts, reservations
+        self._scopes: list[_Scope] = []
+        if allowance.limited or allowance.has_default:
+            self._lanes = found.lanes
+            self._scopes += self._find_scopes()
         # The most that each lane could give if it were alone.
-        self.supply = lanes.ready.copy()
+        self.supply = found.ready.copy()
         for scope in self._scopes:
             self.supply[scope.lanes] = np.minimum(self.supply[scope.lanes], scope.capacity[scope.limit])
         # The divisions to charge, each with the positions of its lanes. A lane of another worker pool has -1.

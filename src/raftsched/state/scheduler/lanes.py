@@ -10,6 +10,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Iterator
 from io import BytesIO
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -38,11 +39,9 @@ ENTRY_BYTES, _ID_BYTES = ENTRY.itemsize, ENTRY["execution"].itemsize
 Entries = bytes | bytearray
 SHORT_BYTES = 64 * ENTRY_BYTES
 
-# Two prefixes of a READY record (store/queues/ready_blocks.py): the part that is equal within a `lane`, and the part
-# that is equal within a `group` of one priority.
-_PREFIXES = np.dtype(
-    {"names": ["lane", "group"], "formats": ["S29", "S21"], "offsets": [0, 0], "itemsize": READY.itemsize}
-)
+# The start of a READY record (store/queues/ready_blocks.py) as numbers, which compare faster than strings. The first
+# three overlap, and are equal within a lane group of one priority. The fourth has the concurrency key and the tenant.
+_WORDS = np.dtype({"names": [*"abcd"], "formats": ["i8"] * 4, "offsets": [0, 8, 13, 21], "itemsize": READY.itemsize})
 # A READY record as (queue, rank, lane group, concurrency key, tenant, execution).
 _RECORD = struct.Struct(">IB16sII8s")
 _FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_rate", "concurrency_key")
@@ -106,13 +105,17 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
     entries["execution"], entries["block"] = records["execution"], blocks
     order = arrays.sorted_order(records)
     records, packed = records.take(order), entries.take(order).tobytes()
-    starts = arrays.run_starts(records.view(_PREFIXES)["lane"])
-    firsts, offsets = records.take(starts), [*(starts * ENTRY_BYTES).tolist(), len(packed)]
+    words, is_first = records.view(_WORDS), np.ones((4, len(records)), np.bool_)
+    for name, differs in zip("abcd", is_first, strict=True):
+        np.not_equal(words[name][1:], words[name][:-1], out=differs[1:])
+    begins_group = is_first[0] | is_first[1] | is_first[2]
+    (starts,) = (begins_group | is_first[3]).nonzero()
     parts = [*map(BytesIO(packed).read, (arrays.run_lengths(starts, len(records)) * ENTRY_BYTES).tolist())]
-    tenants, keys, heads = firsts["tenant"].tolist(), firsts["concurrency_key"].tolist(), firsts.tobytes()
-    for start, stop in arrays.runs(firsts.view(_PREFIXES)["group"]):
-        queue, rank, group, _, _, _ = _RECORD.unpack_from(heads, start * READY.itemsize)
-        size = (offsets[stop] - offsets[start]) // ENTRY_BYTES
+    tenants, keys = records["tenant"][starts].tolist(), records["concurrency_key"][starts].tolist()
+    heads = _RECORD.iter_unpack(records.compress(begins_group).tobytes())
+    bounds = pairwise([*begins_group[starts].nonzero()[0].tolist(), len(starts)])
+    sizes = arrays.run_lengths(begins_group.nonzero()[0], len(records)).tolist()
+    for (queue, rank, group, _, _, _), (start, stop), size in zip(heads, bounds, sizes, strict=True):
         yield Runs(queue, rank, int.from_bytes(group), size, tenants[start:stop], keys[start:stop], parts[start:stop])
 
 

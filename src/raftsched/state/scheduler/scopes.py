@@ -5,7 +5,6 @@ complement of the packed ids, with 0 for the names that it lacks. So it is negat
 """
 
 from collections.abc import Callable
-from operator import itemgetter
 from typing import NamedTuple
 
 from raftsched.state.scheduler.shares.ledgers import hashed
@@ -38,12 +37,29 @@ class Scope(NamedTuple):
 
     @property
     def kind(self) -> int:
-        return OF_QUEUE if self.queue else OF_TENANT if not self.handler else OF_PAIR if self.tenant else OF_HANDLER
+        return kind_of(~_packed(self.queue, self.tenant, self.handler, self.namespace))
+
+
+def _packed(queue: int, tenant: int, handler: int, namespace: int) -> int:
+    return queue << 96 | namespace << 64 | handler << 32 | tenant
+
+
+def kind_of(slot: int) -> int:
+    names = ~slot
+    return (
+        OF_QUEUE
+        if names & _QUEUE
+        else OF_TENANT
+        if not names & _HANDLER
+        else OF_PAIR
+        if names & _TENANT
+        else OF_HANDLER
+    )
 
 
 def slots_over(queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, int, int, int]:
     """Returns the slots of the scopes that cover a lane, in the order of KINDS."""
-    names = queue << 96 | namespace << 64 | handler << 32 | tenant
+    names = _packed(queue, tenant, handler, namespace)
     return ~(names & OF_PAIR), ~(names & OF_HANDLER), ~(names & OF_TENANT), ~(names & OF_QUEUE)
 
 
@@ -63,4 +79,4 @@ def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
 def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:
     """Returns the slots of the scopes of this kind that cover the items at these positions."""
     names = (columns(name)[positions].tolist() for name in ("queue", "tenant", "handler", "namespace"))
-    return [*map(itemgetter(KINDS.index(kind)), map(slots_over, *names))]
+    return [~(packed & kind) for packed in map(_packed, *names)]

@@ -23,6 +23,7 @@ from raftsched.state.scheduler.source import Source
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
+from raftsched.store.id_columns import picked
 
 # Each pass takes, reserves or gives up something, and most leases need one or two. This bounds the work of the others.
 _MOST_PASSES = 32
@@ -82,7 +83,7 @@ class Selector:
         return Candidates(windows, self._allowance)
 
     def _pop_each(
-        self, ready: TenantQueues, queues: list[TenantQueue], lanes: Iterable[int], counts: list[int]
+        self, ready: TenantQueues, queues: Sequence[TenantQueue], lanes: Iterable[int], counts: list[int]
     ) -> list[Entries]:
         return ready.pop_each(queues, lanes, counts)
 
@@ -122,12 +123,14 @@ class Selector:
         allowance, wanted = self._allowance, self._left
         if slots:
             queues, ranks = np.array([(window.ready.queue, window.rank) for window in windows], np.int64).T
-            granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, supply, arrays.ints([wanted]))
+            granted = slots.among_priorities(
+                np.zeros(len(ranks), np.int64), queues, ranks, supply, arrays.ints([wanted])
+            )
         else:
             granted = np.minimum(supply, wanted)
         cursors = self._extend(windows, granted)
         found = self._candidates(windows)
-        limits = LimitedLanes(found.lanes, allowance, self._accounts, self._reservations)
+        limits = LimitedLanes(found, allowance, self._accounts, self._reservations)
         won = np.minimum(limits.supply, wanted)
         if slots:
             unseen = arrays.ints([window.unseen for window in windows]) if cursors else None
@@ -177,8 +180,8 @@ class Selector:
         (served,), popped = counts.nonzero(), list[Entries]()
         for start, stop in arrays.runs(found.window_at[served]):
             own, ready = served[start:stop], found.windows[found.window_at[served[start]]].ready
-            lanes = map(found.lane_ids.__getitem__, found.id_at[own].tolist())
-            queues = [*map(found.tenants.__getitem__, found.tenant_at[own].tolist())]
+            lanes = picked(found.lane_ids, found.id_at[own].tolist())
+            queues = picked(found.tenants, found.tenant_at[own].tolist())
             popped += self._pop_each(ready, queues, lanes, counts[own].tolist())
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:

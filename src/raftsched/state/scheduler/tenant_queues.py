@@ -6,9 +6,9 @@ Invariant: a lease skips only what it could not have taken anyway. So a replica 
 less, grants the same leases.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import filterfalse, repeat
+from itertools import repeat
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
@@ -158,24 +158,26 @@ class TenantQueues:
     def add(self, runs: Runs) -> None:
         group = self.groups.get(runs.group) or self._add_group(runs.group)
         group.count += runs.size
-        if new := dict.fromkeys(filterfalse(self.tenants.__contains__, runs.tenants)):
-            self._add_tenants(new)
         lane_ids = runs.lane_ids() if any(runs.keys) else repeat(group.keyless_lane)
-        queues, long_bytes = map(self.tenants.__getitem__, runs.tenants), min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
-        for queue, lane, more in zip(queues, lane_ids, runs.entries, strict=False):
-            if queue.throttled_lanes or queue.open_counts is not None:
+        queues, new, long_bytes = self.tenants, [], min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        for tenant, lane, more in zip(runs.tenants, lane_ids, runs.entries, strict=False):
+            if (queue := queues.get(tenant)) is None:
+                queue = queues[tenant] = self._tenant_type(tenant)
+                new.append(tenant)
+            elif queue.throttled_lanes or queue.open_counts is not None:
                 self._count_arrival(queue, group, lane, len(more) // ENTRY_BYTES)
-            if lane not in queue.lanes:
-                entries: Entries = more
-            elif (entries := queue.lanes[lane])[-ENTRY_BYTES:] < more:
-                entries += more
-            else:
-                entries = lanes.merged(entries, more)
+            if (entries := queue.lanes.setdefault(lane, more)) is not more:
+                if entries[-ENTRY_BYTES:] < more:
+                    entries += more
+                else:
+                    entries = lanes.merged(entries, more)
+                queue.lanes[lane] = entries
             if len(entries) >= long_bytes:
-                entries = bytearray(entries) if isinstance(entries, bytes) else entries
+                queue.lanes[lane] = bytearray(entries) if isinstance(entries, bytes) else entries
                 if len(entries) >= lanes.FULL * ENTRY_BYTES:
                     self._full.add((queue, lane))
-            queue.lanes[lane] = entries
+        if new:
+            self._open_new(new)
         group.index(runs.tenants)
 
     def _count_arrival(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> None:
@@ -193,36 +195,33 @@ class TenantQueues:
         self._foreign.clear()
         return group
 
-    def _add_tenants(self, tenants: Collection[int]) -> None:
-        """Adds empty tenant queues, each of which must get an open lane next."""
-        queues = [*map(self._tenant_type, tenants)]
-        self.tenants.update(zip(tenants, queues, strict=True))
+    def _open_new(self, tenants: list[int]) -> None:
         self.open_tenants.add_all(tenants)
         if len(self.tenants) > MOST_TRACKED:
             untrack(self.tenants)
-            for queue in queues[MOST_TRACKED - len(self.tenants) :]:
-                queue.untrack()
+            for tenant in tenants[MOST_TRACKED - len(self.tenants) :]:
+                self.tenants[tenant].untrack()
 
     def pop_each(self, queues: Sequence[TenantQueue], lane_ids: Iterable[int], counts: Iterable[int]) -> list[Entries]:
         """Removes and returns the oldest entries of open lanes of unthrottled tenants. No count exceeds its lane."""
         popped, groups = [], {group.keyless_lane: group for group in self.groups.values()}
+        closed = set()
         for queue, lane, count in zip(queues, lane_ids, counts, strict=True):
-            entries, group = queue.lanes[lane], groups[lane]
+            entries, group = queue.lanes.pop(lane), groups[lane]
             group.count -= count
             if queue.open_counts is not None:
                 self._count_open(queue, group, -count)
             if len(entries) > count * ENTRY_BYTES:
                 entries, queue.lanes[lane] = lanes.split(entries, count * ENTRY_BYTES)
             else:
-                del queue.lanes[lane]
                 if group.tenants.size and queue.tenant in group.tenants:
                     group.tenants.remove(queue.tenant)
+                if not queue.lanes:
+                    del self.tenants[queue.tenant]
+                if not queue.lanes or (queue.throttled_lanes and not queue.open_size):
+                    closed.add(queue.tenant)
             popped.append(entries)
-        closed = {own.tenant for own in queues if not own.lanes or (own.throttled_lanes and not own.open_size)}
         self.open_tenants.remove_all(closed)
-        for tenant in closed:
-            if not self.tenants[tenant].lanes:
-                del self.tenants[tenant]
         for lane in [lane for lane, group in groups.items() if not group.count]:
             self._forget_group(lane >> KEY_BITS)
         if self._full:

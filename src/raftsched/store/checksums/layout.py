@@ -8,7 +8,7 @@ and so is an empty value. A checksum is the XXH32 of the row's key and the chunk
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain, tee
+from itertools import tee
 from operator import add, itemgetter
 
 import lmdb
@@ -46,6 +46,12 @@ def split(stored: bytes) -> tuple[list[bytes], list[bytes]]:
     return [*map(_CHUNK, parts)], [*map(_CHECKSUM, parts)]
 
 
+def _interleaved(chunks: Sequence[bytes | memoryview], checksums: Iterable[bytes]) -> bytes:
+    parts = [*chunks, *chunks]
+    parts[::2], parts[1::2] = chunks, checksums
+    return b"".join(parts)
+
+
 def try_as_single_chunks(stored_rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes, bool]]:
     """Yields each row's key and value, and whether the row is one intact chunk. It never reads ahead."""
     for_keys, for_values, for_checksums = tee(stored_rows, 3)
@@ -78,9 +84,10 @@ class RowCodec:
             return value
         if len(value) <= CHUNK_BYTES:
             return value + xxh32_digest(key + value)
-        chunks = [value[at : at + CHUNK_BYTES] for at in range(0, len(value), CHUNK_BYTES)]
+        whole = memoryview(value)
+        chunks = [whole[at : at + CHUNK_BYTES] for at in range(0, len(value), CHUNK_BYTES)]
         checksums = map(xxh32_digest, map(key.__add__, chunks), seeds(len(value) + CHECKSUM_BYTES * len(chunks)))
-        return b"".join(chain.from_iterable(zip(chunks, checksums, strict=True)))
+        return _interleaved(chunks, checksums)
 
     def encode_rows(self, keys: Sequence[bytes], values: Sequence[bytes]) -> Iterable[tuple[bytes, bytes]]:
         """Returns (key, stored) for each row."""
@@ -112,7 +119,7 @@ class RowCodec:
     def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes]) -> list[bytes]:
         if self._covers_all and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
             values = [*map(_CHUNK, stored)]
-            if [*map(_CHECKSUM, stored)] == [*map(xxh32_digest, map(add, keys, values))]:
+            if _interleaved(values, map(xxh32_digest, map(add, keys, values))) == b"".join(stored):
                 return values
         return [*map(self.decode, keys, stored)]
 

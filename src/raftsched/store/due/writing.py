@@ -131,6 +131,11 @@ class DueIndex:
         if len(taken.jobs) > limit:
             taken, rest = taken.at(slice(limit)), ranges.merged(rest, ranges.pack(*taken.at(slice(limit, None))))
         self._rewrite({chunk[: keys.DUE_BYTES]: chunk for chunk in chunks}, rest)
+        # The chunks were their shards' first, so what is left of them begins those shards.
+        left = rest.view(DUE_RANGE)
+        for shard, due_ms in left[["shard", "due_ms"]].take(arrays.run_starts(arrays.ints(left["shard"]))).tolist():
+            self._first_ms[shard] = due_ms
+            self._stale.discard(keys.due_shard(shard))
         return taken
 
     def take_named(self, named: Collection[bytes]) -> Entries:
@@ -152,9 +157,10 @@ class DueIndex:
     def _put_many(self, jobs: Ints, due_ms: Ints, executions: Ints, entry_type: bytes) -> None:
         self._flush_keys()
         new = ranges.pack(jobs, due_ms, executions, arrays.ints(list(entry_type)).repeat(len(jobs)))
-        # Sorting by numbers first leaves little to do for the slower sort of strings.
+        # Numbers sort much faster than strings.
         fields = new.view(DUE_RANGE)
-        self._insert(ranges.merged(new.take(np.lexsort((arrays.ints(fields["due_ms"]), fields["shard"])))))
+        order = np.lexsort([arrays.ints(fields[name]) for name in ("job", "execution", "due_ms", "shard")])
+        self._insert(new.take(order))
 
     def _insert(self, new: Packed) -> None:
         """Adds sorted ranges. None of them can fall inside a stored range, because a range has no gaps."""

@@ -153,11 +153,12 @@ class BlockWriter(BlockReader):
 
     def put(self, number: int, batch: ExecutionBatch, results: Sequence[bytes], errors: bytes) -> None:
         """Writes a block. `results` is empty or parallel to `batch`, and `errors` is from `blocks.pack_errors`."""
-        if results:
-            results = values.store_large(self._writer, results, INLINE_RESULT_BYTES)
+        sizes = arrays.lengths(results) if results else None
+        if sizes is not None and arrays.largest(sizes) > INLINE_RESULT_BYTES:
+            results, sizes = values.store_large(self._writer, results, INLINE_RESULT_BYTES), None
         if errors:
             (errors,) = values.store_large(self._writer, [errors], INLINE_ERRORS_BYTES)
-        self._put_row(number, blocks.pack(batch, results, errors))
+        self._put_row(number, blocks.pack(batch, results, errors, sizes))
 
     def _put_row(self, number: int, packed: bytes) -> None:
         self._writer.put(self._table, keys.pack_id(number), packed)

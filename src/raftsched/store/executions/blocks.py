@@ -62,20 +62,25 @@ def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
             yield part, pack_errors(part)
 
 
-def pack(batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | None = None) -> bytes:
-    """`errors` defaults to `pack_errors(batch)`. It may be a Reference, and so may each result."""
+def pack(
+    batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | None = None, sizes: Ints | None = None
+) -> bytes:
+    """`errors` defaults to `pack_errors(batch)`, and `sizes` to those of the results.
+
+    The errors may be a Reference, and so may each result.
+    """
     bitmap, varying = _varying_bytes(batch.records) if batch.ids.size > 1 else (_NONE_VARY, b"")
     numbers = _pack_tail_numbers(batch) if batch.tails else b""
     errors = pack_errors(batch) if errors is None else errors
     errors_size = len(errors) + _IS_REFERENCE * isinstance(errors, Reference) if errors else 0
     header = _HEADER.pack(batch.ids.size, bitmap, len(batch.tails), errors_size)
-    ends = _pack_ends(results) if any(results) else b""
+    ends = _pack_ends(results, arrays.lengths(results) if sizes is None else sizes) if any(results) else b""
     template = batch.records[:1].tobytes()
     return b"".join((header, arrays.pack(batch.ids), template, varying, numbers, errors, ends, *results))
 
 
-def _pack_ends(results: Sequence[bytes]) -> bytes:
-    ends = (sizes := np.fromiter(map(len, results), np.int64, len(results))).cumsum()
+def _pack_ends(results: Sequence[bytes], sizes: Ints) -> bytes:
+    ends = sizes.cumsum()
     if True in (sizes == REFERENCE_BYTES).tobytes():
         ends += [_IS_REFERENCE * isinstance(result, Reference) for result in results]
     return ends.astype(_RESULT_END).tobytes()

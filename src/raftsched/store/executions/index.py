@@ -160,15 +160,15 @@ class IndexBuffer:
             return
         noted, self._noted = self._noted, []
         ids, index_states, times_ms = map(np.concatenate, zip(*noted, strict=True))
-        starts = arrays.run_starts(ids >> SECTION_BITS)
-        sections = arrays.distinct(ids[starts] >> SECTION_BITS)
-        positions = sections.searchsorted(ids >> SECTION_BITS)
-        latest = arrays.last_positions(ids)
-        bounds_ms = np.full((len(sections), 2), _NO_BOUNDS, np.int64)
-        np.minimum.at(bounds_ms[:, 0], positions, times_ms)
-        np.maximum.at(bounds_ms[:, 1], positions, times_ms)
+        order = arrays.stable_order(ids)
+        ids, times_ms = ids[order], times_ms[order]
+        starts = arrays.run_starts(of_each := ids >> SECTION_BITS)
+        sections = of_each[starts]
+        positions = arrays.id_range(0, len(starts)).repeat(arrays.run_lengths(starts, len(ids)))
+        latest = np.append(arrays.run_starts(ids)[1:], len(ids)) - 1
+        bounds_ms = np.stack((np.minimum.reduceat(times_ms, starts), np.maximum.reduceat(times_ms, starts)), axis=1)
         with self._writer.uncounted():
-            self._set_states(sections, positions[latest], ids[latest], index_states[latest])
+            self._set_states(sections, positions[latest], ids[latest], index_states[order[latest]])
             for bits in BOUNDS_BITS:
                 self._widen_bounds(bits, sections, bounds_ms)
 

@@ -79,8 +79,8 @@ class JobHeads:
         np.frombuffer(pages.joined, _OPAQUE)[pages.places] = np.frombuffer(changed, _OPAQUE)
         # The digest covers the heads instead of their pages, which may be PAGE_IDS times as large.
         writer.note(writer.tables.job_heads, arrays.pack(self.ids) + changed)
-        joined = bytes(pages.joined)
-        values = [joined[start:stop] for start, stop in pairwise(accumulate(pages.sizes, initial=0))]
+        joined = memoryview(pages.joined)
+        values = [joined[start:stop].tobytes() for start, stop in pairwise(accumulate(pages.sizes, initial=0))]
         writer.put_many_noted(writer.tables.job_heads, pages.keys, values)
 
 

@@ -113,7 +113,8 @@ class MixedSection(NamedTuple):
 
 @lru_cache(maxsize=1 << 14)
 def _as_json(source: Source) -> bytes:
-    return json.dumps(source).encode()
+    # Equal to `json.dumps(source)`, which builds an encoder for each list.
+    return f"[{', '.join(map(json.dumps, source))}]".encode()
 
 
 def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:

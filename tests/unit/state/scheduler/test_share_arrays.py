@@ -58,7 +58,7 @@ def test_a_division_gives_each_execution_to_the_best_claim(
         expected = one_at_a_time(members, wanted, slots_per_lease)
         for few_bids in (0, 10_000):
             monkeypatch.setattr(rule, "_FEW_BIDS", few_bids)
-            assert rule.divide(members, wanted, slots_per_lease).tolist() == expected
+            assert rule.divide(members, arrays.run_starts(members.parent), wanted, slots_per_lease).tolist() == expected
 
 
 @pytest.mark.parametrize("count", [1, 2, 500])

@@ -1,6 +1,6 @@
 """The selector of level 6, which chooses an open breaker's probes within each pass (breaker_probes.py)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 from raftsched.state.earlier.paces import breaker_probes
@@ -18,7 +18,7 @@ class SelectorOfLevel6(Selector):
         return found
 
     def _pop_each(
-        self, ready: TenantQueues, queues: list[TenantQueue], lanes: Iterable[int], counts: list[int]
+        self, ready: TenantQueues, queues: Sequence[TenantQueue], lanes: Iterable[int], counts: list[int]
     ) -> list[Entries]:
         if not self._allowance.circuits.open:
             return ready.pop_each(queues, lanes, counts)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.circuits import of_work, of_workers
+from raftsched.state.rules.circuits import of_work, of_workers, streaks
 from raftsched.state.rules.executions import failures
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.store import keys
@@ -21,7 +21,9 @@ def on_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
 
 
 def on_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Iterator[tuple[int, int]]:
-    for at in of_work.note_failures(context, ended, details, of_workers.note_failures(context, ended)):
+    attempts = streaks.attempts_of(ended, context.catalog.columns(ended["profile"]))
+    is_ejected = of_workers.note_failures(context, ended, attempts)
+    for at in of_work.note_failures(context, ended, attempts, details, is_ejected):
         yield at, failures.spared_delay_ms(context, ended, at, details[at])
 
 

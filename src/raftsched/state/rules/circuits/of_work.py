@@ -47,7 +47,11 @@ def may_be_outage(settings: Profile, failure: Failure) -> bool:
 
 
 def note_failures(
-    context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure], is_ejected: Sequence[bool]
+    context: ApplyContext,
+    ended: ExecutionBatch,
+    attempts: Sequence[Attempt],
+    details: Sequence[Failure],
+    is_ejected: Sequence[bool],
 ) -> list[int]:
     """Counts failures in their circuits, and returns the positions of those that an open breaker spares.
 
@@ -56,7 +60,6 @@ def note_failures(
     limits, circuits, columns = context.limits, context.limits.circuits, context.catalog.columns(ended["profile"])
     kinds = scopes.KINDS if limits.breakers else (scopes.OF_HANDLER,)
     outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
-    attempts = streaks.attempts_of(ended, columns)
     changed, spared, counts = dict[int, Circuit](), [], [*map(may_be_outage, profiles, details)]
     if not all(counts):
         refund_probes(context, ended.where(~np.array(counts)))

@@ -44,15 +44,14 @@ _MOST_SEARCHED = 16
 _MOST_WARY = 16
 
 
-def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
+def note_failures(context: ApplyContext, ended: ExecutionBatch, attempts: Sequence[streaks.Attempt]) -> list[bool]:
     """Counts failures against their workers. Returns for each whether its worker is now ejected."""
     workers, settings, now_ms = context.worker_circuits, context.circuit_settings, context.now_ms
-    columns = context.catalog.columns(ended["profile"])
-    profiles, sessions = columns.settings(), ended["session"].tolist()
+    profiles, sessions = context.catalog.columns(ended["profile"]).settings(), ended["session"].tolist()
     pools = [HandlerPool(one.source.queue, one.source.handler) for one in profiles]
     outweighed = _outweighed(context, ended)
     changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), dict[HandlerPool, set[int]]()
-    for at, attempt in enumerate(streaks.attempts_of(ended, columns)):
+    for at, attempt in enumerate(attempts):
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
         if circuit and circuit.opened_ms:
             circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
@@ -88,11 +87,12 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch) -> list[bool]:
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     """Counts successes for their own workers, and as evidence against the others."""
     workers, started_ms, sessions = context.worker_circuits, streaks.starts_ms(succeeded), succeeded["session"]
+    present = set(arrays.distinct(sessions).tolist())
     for pool, in_pool in _by_pool(context, context.catalog.columns(succeeded["profile"])):
         by_session = sessions[in_pool]
-        for session in sorted(workers.all.by_pool[pool].keys() & by_session.tolist()):
-            own_ms = started_ms[in_pool[by_session == session]]
-            _add_successes(context, session, pool, workers.all.by_pool[pool][session], own_ms)
+        for session in sorted(workers.all.by_pool[pool].keys() & present):
+            if (own_ms := started_ms[in_pool[by_session == session]]).size:
+                _add_successes(context, session, pool, workers.all.by_pool[pool][session], own_ms)
         for session, circuit in _doubted(context, pool):
             elsewhere = int(np.count_nonzero(by_session != session))
             _await_successes(context, session, pool, circuit, max(0, circuit.awaited_successes - elsewhere))

@@ -1,10 +1,9 @@
 """Stores the latest progress that an execution's handler has reported."""
 
-from collections.abc import Sequence
-
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import FAIL
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.v1 import worker_pb2
 
@@ -34,16 +33,16 @@ def copy_progress(context: ApplyContext, dead_letter_key: bytes, replay_key: byt
         context.writer.put(context.tables.progress, replay_key, row.pack())
 
 
-def progress_of(context: ApplyContext, executions: Sequence[int]) -> dict[int, ProgressRow]:
+def progress_of(context: ApplyContext, executions: Ints) -> dict[int, ProgressRow]:
     """Returns the stored progress by execution id.
 
     Costs only one seek if no progress is stored within the range of these ids, which is usual for a first lease.
     """
     table = context.tables.progress
-    if not context.writer.has_rows(table):
+    if not (executions.size and context.writer.has_rows(table)):
         return {}
-    cursor = context.writer.cursor(table)
-    if not cursor.set_range(keys.pack_id(min(executions))) or keys.unpack_id(cursor.key()) > max(executions):
+    cursor, first, last = context.writer.cursor(table), arrays.smallest(executions), arrays.largest(executions)
+    if not cursor.set_range(keys.pack_id(first)) or keys.unpack_id(cursor.key()) > last:
         return {}
-    found = context.writer.get_many(table, map(keys.pack_id, executions))
+    found = context.writer.get_many(table, arrays.as_keys(executions))
     return {keys.unpack_id(execution_key): ProgressRow.unpack(row) for execution_key, row in found}

@@ -4,7 +4,6 @@ Every node applies every command, but only the node that proposed a command coun
 therefore the cluster's total.
 """
 
-import itertools
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter
@@ -70,8 +69,8 @@ def _sorted_by_source(columns: ProfileColumns, values_ms: Ints) -> list[tuple[So
     """
     if len(values_ms) > 1:
         # One sort serves all traits. A value beyond the limits keeps its sign, and stays implausibly large.
-        numbers, half = itertools.count(), 1 << _VALUE_BITS - 1
-        combined = columns.each(lambda _: next(numbers) << _VALUE_BITS | half) + values_ms.clip(-half, half - 1)
+        half = 1 << _VALUE_BITS - 1
+        combined = (columns.positions() << _VALUE_BITS | half) + np.minimum(np.maximum(values_ms, -half), half - 1)
         combined.sort()
         values_ms = (combined & 2 * half - 1) - half
     listed, start = values_ms.tolist(), 0
@@ -138,20 +137,20 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
 def _finished(context: ApplyContext, outcome: str, runs: Iterable[tuple[Source, list[int]]]) -> None:
     """Counts attempts, given their ascending run times by source."""
     metrics, now_ms, is_failure = context.job_metrics, context.now_ms, outcome in _FAILURES
-    by_queue = defaultdict[str, list[int]](list)
+    by_queue, implausible_ms = defaultdict[str, list[int]](list), now_ms // 2
     for source, known_ms in runs:
         labels, count = (source.handler, source.queue, outcome), len(known_ms)
         metrics.finished.of(labels, now_ms).add(count)
         # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half
         # the time since 1970 or more is therefore not recorded.
-        if known_ms[0] < 0 or known_ms[-1] >= now_ms // 2:
-            known_ms[:] = [one for one in known_ms if 0 <= one < now_ms // 2]
+        if known_ms[0] < 0 or known_ms[-1] >= implausible_ms:
+            known_ms[:] = [one for one in known_ms if 0 <= one < implausible_ms]
         if known_ms:
             metrics.durations.of(labels, now_ms).observe_sorted_ms(known_ms)
             by_queue[source.queue] += known_ms
         metrics.timings.handlers.ran(source, now_ms, count, known_ms, failed=is_failure)
     for queue, known_ms in by_queue.items():
-        metrics.timings.durations.observe(queue, now_ms, known_ms)
+        metrics.timings.durations.observe(queue, now_ms, sorted(known_ms))
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:

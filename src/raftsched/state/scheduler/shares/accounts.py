@@ -261,7 +261,7 @@ class Accounts:
             self._counted, self._held, self._held_in_use = set(), HashTable(2), 0
 
     def _settle(self, by_key: ByAccount, is_running: Ints, has_run: Ints, used: Ints) -> None:
-        counts, samples, total = by_key.sums(np.ones(len(used), np.int64)), by_key.sums(has_run), by_key.sums(used)
+        counts, samples, total = by_key.sums(arrays.filled(len(used), 1)), by_key.sums(has_run), by_key.sums(used)
         positions = self._held.find(by_key.keys)
         leased, running = self._held.rows.T
         leased[positions] = held = leased[positions] - counts

@@ -30,9 +30,9 @@ class HashTable:
     def find(self, keys: Ints) -> Ints:
         """Returns the position of each key. Positions are valid until a key is removed."""
         positions: Ints = self._buckets[keys & self._mask].astype(np.int64)
-        if (collided := (positions == _COLLIDED).nonzero()[0]).size:
+        if (collided := (positions < arrays.ZERO).nonzero()[0]).size:
             positions[collided] = [*map(self._collided.get, keys[collided].tolist(), repeat(0))]
-        positions *= self.keys[positions] == keys
+        positions[self.keys[positions] != keys] = arrays.ZERO
         return positions
 
     def get(self, keys: Ints) -> Ints:
@@ -42,7 +42,7 @@ class HashTable:
     def include(self, keys: Ints) -> Ints:
         """Like `find` for distinct keys, but first appends a row of zeros for each absent one."""
         positions = self.find(keys)
-        if (absent := (positions == 0).nonzero()[0]).size:
+        if (absent := (positions == arrays.ZERO).nonzero()[0]).size:
             start = len(self.keys)
             if start + absent.size > len(self._key_space):
                 self._rebuild(self.keys, self.rows, absent.size)
@@ -73,7 +73,7 @@ class HashTable:
             self._row_space = np.empty((capacity, rows.shape[1]), np.int64)
             self._buckets = np.empty(capacity * _BUCKETS_PER_ROW, np.int32)
         self._buckets.fill(0)
-        self._mask = len(self._buckets) - 1
+        self._mask = arrays.constant(len(self._buckets) - 1)
         self._collided: dict[int, int] = {}
         self._resize(len(keys))
         self.keys[:], self.rows[:] = keys, rows

@@ -13,11 +13,13 @@ from functools import lru_cache
 
 import numpy as np
 
+from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 
 RESOURCE_MASK = 7
 # The rows of the result of `paths`.
 HANDLER, ROOT, QUEUE, PRIORITY, TENANT, LANE = range(6)
+_FIRST_FACTOR, _SHIFT, _SECOND_FACTOR = map(arrays.constant, (0x5851_F42D_4C95_7F2D, 29, 0x2545_F491_4F6C_DD1D))
 
 
 class Resource(IntEnum):
@@ -34,8 +36,8 @@ class Resource(IntEnum):
 
 def hashed(keys: Ints) -> Ints:
     """Scatters keys over all 64 bits. The products overflow, which wraps around on every platform."""
-    keys = (keys + 1) * 0x5851_F42D_4C95_7F2D
-    return (keys ^ keys >> 29) * 0x2545_F491_4F6C_DD1D
+    keys = (keys + arrays.ONE) * _FIRST_FACTOR
+    return (keys ^ keys >> _SHIFT) * _SECOND_FACTOR
 
 
 def ledgers_of(resource: Resource, ids: Ints) -> Ints:
@@ -51,7 +53,7 @@ def ledger_of_pool(pool: int) -> int:
 
 def lane_ids(handlers: Ints, namespaces: Ints, fifo: Ints) -> Ints:
     """All FIFO lanes of a namespace (fifo.py) count as one handler. Its id is 0, which no real handler has."""
-    return namespaces << 32 | np.where(fifo, 0, handlers)
+    return namespaces << 32 | handlers * (arrays.ONE - fifo)
 
 
 def handler_keys(ledgers: Ints, lanes: Ints) -> Ints:

@@ -5,10 +5,11 @@ from typing import NamedTuple
 import numpy as np
 
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints, Mask
+from raftsched.store.arrays import ONE, Ints, Mask
 
 # Fractions of a slot are counted in these parts.
 WHOLE = 1 << 10
+_WHOLE = arrays.constant(WHOLE)
 # The members together make this many further bids at first, which costs less than ranking all bids a second time.
 _SPARE_BIDS = 512
 # If no more bids than this are possible, all are made at once.
@@ -33,15 +34,15 @@ class Members(NamedTuple):
     # The slot time that it has used and that one more execution would add, each divided by its weight.
     used: Ints
     step: Ints
-    # Whether `step` is a mere guess, which its executions may far exceed.
+    # Whether `step` is a mere guess, which its executions may far exceed. It matters only with prefetch.
     may_be_long: Mask
 
     def take(self, positions: Ints) -> "Members":
         return Members._make([column[positions] for column in self])
 
 
-def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
-    """Divides the `wanted` executions of each parent, and returns each member's number.
+def divide(members: Members, starts: Ints, wanted: Ints, slots_per_lease: int) -> Ints:
+    """Divides the `wanted` executions of each parent, whose members begin at `starts`. Returns each member's number.
 
     `slots_per_lease` is the part of a slot that a leased execution has on average, unless it is `running`. It is WHOLE
     without prefetch.
@@ -50,19 +51,17 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
     cost members × wanted. So a member first makes a few bids, and makes more only if all of them have won.
     """
     most = np.minimum(members.supply, wanted[members.parent])
-    starts = arrays.run_starts(members.parent)
     is_open = (np.add.reduceat(most, starts) > wanted)[members.parent]
     if True not in is_open.tobytes():
         return most
-    shares = _shares(members, starts, wanted, slots_per_lease)
-    may_prefetch = ~members.may_be_long & (members.running * WHOLE < shares) & (slots_per_lease < WHOLE)
+    stages = _stages(members, _shares(members, starts, wanted, slots_per_lease), slots_per_lease)
     if np.add.reduce(all_bids := most * is_open) <= _FEW_BIDS:
-        return np.where(is_open, _winners(members, shares, may_prefetch, all_bids, wanted), most)
+        return np.where(is_open, _winners(members, stages, all_bids, wanted), most)
     per_weight = 2 * WHOLE * wanted // np.add.reduceat(members.weight, starts)
     bids = np.minimum(most, per_weight[members.parent] * members.weight // WHOLE + 2 + _SPARE_BIDS // len(most))
     counts = np.where(is_open, bids, most)
     while True in is_open.tobytes():
-        counts = np.where(is_open, _winners(members, shares, may_prefetch, counts * is_open, wanted), counts)
+        counts = np.where(is_open, _winners(members, stages, counts * is_open, wanted), counts)
         # A bid that has lost cannot win against more bids, and parents without new bids are settled.
         wants_more = (counts == bids) & (bids < most)
         is_open = np.logical_or.reduceat(wants_more, starts)[members.parent]
@@ -72,37 +71,57 @@ def divide(members: Members, wanted: Ints, slots_per_lease: int) -> Ints:
 
 def _shares(members: Members, starts: Ints, wanted: Ints, slots_per_lease: int) -> Ints:
     """Returns each member's share in parts of a slot. A member with too little work leaves the rest to the others."""
-    parent, weight = members.parent, members.weight * (members.supply > 0)
-    slots = members.running * WHOLE + (members.held - members.running) * slots_per_lease
-    total = np.add.reduceat(slots * (weight > 0), starts) + wanted * slots_per_lease
-    demand = (members.held + members.supply) * WHOLE
-    is_content = demand * np.add.reduceat(weight, starts)[parent] < total[parent] * weight
+    has_work = np.sign(members.supply)
+    parent, weight, per_lease = members.parent, members.weight * has_work, arrays.constant(slots_per_lease)
+    slots = members.running * _WHOLE + (members.held - members.running) * per_lease
+    total = np.add.reduceat(slots * np.sign(weight), starts) + wanted * per_lease
+    demand = (members.held + members.supply) * _WHOLE
+    is_content = arrays.ints(demand * np.add.reduceat(weight, starts)[parent] < total[parent] * weight)
     rest = total - np.add.reduceat(demand * is_content, starts)
-    rest_weight = np.maximum(np.add.reduceat(weight * ~is_content, starts), 1)
-    found: Ints = np.maximum(np.minimum(rest[parent] * weight // rest_weight[parent], members.most_share), 1)
+    rest_weight = np.maximum(np.add.reduceat(weight - weight * is_content, starts), ONE)
+    found: Ints = np.maximum(np.minimum(rest[parent] * weight // rest_weight[parent], members.most_share), ONE)
     return found
 
 
-def _winners(members: Members, shares: Ints, may_prefetch: Mask, bids: Ints, wanted: Ints) -> Ints:
+class _Stages(NamedTuple):
+    """Bids are ordered by *stage*, and then by time. The stage grows with the slots that a member would hold for its
+    weight. It grows again where the `whole` slots of its share end, and where the `fraction` ends.
+
+    Prefetched executions all stay in the stage of the fraction. So for a member that may prefetch, no more than
+    `most_held` slots count.
+    """
+
+    whole: Ints
+    fraction: Ints
+    most_held: Ints | None
+
+
+def _stages(members: Members, shares: Ints, slots_per_lease: int) -> _Stages:
+    whole, fraction = shares // _WHOLE, -(-shares // _WHOLE)
+    if slots_per_lease >= WHOLE:
+        return _Stages(whole, fraction, None)
+    may_prefetch = ~members.may_be_long & (members.running * _WHOLE < shares)
+    return _Stages(whole, np.where(may_prefetch, _NEVER, fraction), np.where(may_prefetch, whole, _NEVER))
+
+
+def _winners(members: Members, stages: _Stages, bids: Ints, wanted: Ints) -> Ints:
     """Returns how many of each member's first `bids` are among the best of its parent."""
     owner = arrays.id_range(0, len(bids)).repeat(bids)
-    number = arrays.id_range(0, len(owner)) - (bids.cumsum() - bids)[owner]
-    # Bids are ordered by *stage*, and then by time. The stage grows with the slots that a member would hold for its
-    # weight. It also grows where the whole slots of the share end, and where the fraction ends. Prefetched executions
-    # all stay in the stage of the fraction.
-    whole, parent = shares // WHOLE, members.parent[owner]
-    held = np.minimum(members.held[owner] + number, np.where(may_prefetch, whole, _NEVER)[owner])
-    stage = held // members.weight[owner] if True in (members.weight > 1).tobytes() else held
-    stage = stage + (held >= whole[owner]) + (held >= np.where(may_prefetch, _NEVER, -(-shares // WHOLE))[owner])
+    number = arrays.id_range(0, len(owner)) - (np.add.accumulate(bids) - bids)[owner]
+    parent, held = members.parent[owner], members.held[owner] + number
+    if stages.most_held is not None:
+        held = np.minimum(held, stages.most_held[owner])
+    stage = held // members.weight[owner] if arrays.largest(members.weight) > 1 else held
+    stage = stage + arrays.ints(held >= stages.whole[owner]) + arrays.ints(held >= stages.fraction[owner])
     keys = _combined(parent * (arrays.largest(stage) + 1) + stage, members.used[owner] + number * members.step[owner])
     return arrays.ints(np.bincount(owner[_is_among_lowest(keys, parent, wanted)], minlength=len(bids)))
 
 
 def _is_among_lowest(keys: Ints, parent: Ints, wanted: Ints) -> Mask:
     """Flags the `wanted` lowest keys of each parent, and the earlier ones in a tie. A later parent has higher keys."""
-    bounds, ascending = parent.searchsorted(arrays.id_range(0, len(wanted) + 1)), np.sort(keys)
+    bounds, ascending = parent.searchsorted(arrays.id_range(0, len(wanted) + 1)), arrays.ascending(keys)
     stops = np.minimum(bounds[:-1] + wanted, bounds[1:])
-    highest = ascending[stops - 1]
+    highest = ascending[stops - ONE]
     found: Mask = keys < (threshold := highest[parent])
     (tied,) = (keys == threshold).nonzero()
     places = stops - ascending.searchsorted(highest) + tied.searchsorted(bounds[:-1])

@@ -8,33 +8,36 @@ from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.fifo import FifoMerge
 from raftsched.state.scheduler.shares.rule import WHOLE, Members
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints, Mask
+from raftsched.store.arrays import ONE, ZERO, Ints, Mask
 from raftsched.store.queues.account_rows import CHARGED_MS, CLOCK, COST, LEDGER, PEAK, SAMPLES, USED, WEIGHT
 
 # The highest priority weighs this many times as much as all lower ones together.
 HIGHEST_WEIGHT = 9
 # The COST of a handler that has not finished any execution. A prefetch lasts for less than this.
-_GUESS = 1_000 * PER_MS
+_GUESS = arrays.constant(1_000 * PER_MS)
 # A member is ahead of its parent's CLOCK by at most this many of its longest executions for each slot; see `advance`.
-_MOST_AHEAD = 2
+_MOST_AHEAD = arrays.constant(2)
 _ANY_SHARE = 1 << 62
+_ID_BITS = arrays.constant(32)
 
 
 class _Tier:
     """The members of one tier, with copies of their accounts. All arrays but `clocks` have an item for each member."""
 
-    def __init__(self, accounts: Accounts, parent_keys: Ints, clocks: Ints, parent: Ints, ids: Ints) -> None:
-        self.parent, self.starts, self.clocks = parent, arrays.run_starts(parent), clocks
-        self.keys = ledgers.hashed(parent_keys)[parent] + ids
+    def __init__(
+        self, accounts: Accounts, parent_keys: Ints, clocks: Ints, siblings: tuple[Ints, Ints], ids: Ints
+    ) -> None:
+        """`siblings` is the result of `runs_of` the members' parents. The caller must set `cost`."""
+        (self.starts, self.parent), self.clocks = siblings, clocks
+        self.keys = ledgers.hashed(parent_keys)[self.parent] + ids
         self.rows = accounts.table.get(self.keys)
         self.held, self.running = accounts.held(self.keys)
-        # How far the member's virtual time is ahead of its parent's clock.
-        self.lead = np.maximum(self.rows[:, USED] - clocks[parent], 0) * (self.rows[:, WEIGHT] != 0)
-        self.cost = _cost_or(self.rows, _GUESS)
-        self.weight = np.ones(len(ids), np.int64)
-        self.most_share = np.full(len(ids), _ANY_SHARE)
+        # How far the member's virtual time is ahead of its parent's clock. An absent account has no weight.
+        self.lead = np.maximum(self.rows[:, USED] - clocks[self.parent], ZERO) * np.sign(self.rows[:, WEIGHT])
+        self.cost: Ints
+        self.weight, self.most_share = arrays.filled(len(ids), 1), arrays.filled(len(ids), _ANY_SHARE)
         # What the member may use before its siblings are due.
-        self.head_start: Ints | int = 0
+        self.head_start = ZERO
 
     def divide(self, supply: Ints, wanted: Ints, slots_per_lease: int, ties: Ints | None = None) -> Ints:
         """Applies the rule. Of two equal members, that with the lower number in `ties` wins."""
@@ -42,11 +45,14 @@ class _Tier:
             return np.minimum(supply, wanted)
         used, step = self.lead - self.head_start, self.cost // self.weight
         columns = self.weight, self.most_share, supply, self.held, self.running, used - arrays.smallest(used), step
-        members = Members(self.parent, *columns, may_be_long=(self.cost >= _GUESS) & (self.rows[:, SAMPLES] == 0))
+        may_be_long = np.zeros(len(supply), np.bool_)
+        if slots_per_lease < WHOLE:
+            may_be_long = (self.cost >= _GUESS) & (self.rows[:, SAMPLES] == ZERO)
+        members = Members(self.parent, *columns, may_be_long)
         if ties is None:
-            return rule.divide(members, wanted, slots_per_lease)
+            return rule.divide(members, self.starts, wanted, slots_per_lease)
         order, counts = rule.ordered(self.parent, ties), np.empty(len(supply), np.int64)
-        counts[order] = rule.divide(members.take(order), wanted, slots_per_lease)
+        counts[order] = rule.divide(members.take(order), self.starts, wanted, slots_per_lease)
         return counts
 
     def advance(self, charges: Ints, longest: Ints, left: Ints) -> Ints:
@@ -65,8 +71,8 @@ class _Tier:
         rows[:, PEAK] = peak = np.maximum(rows[:, PEAK], longest)
         if len(starts) == len(lead):
             return self.clocks + lead
-        spread = np.add.reduceat(charges * (left | self.lead == 0), starts) // np.add.reduceat(self.weight, starts)
-        dragged = self.lead - self.head_start - _MOST_AHEAD * (self.held + 1) * (peak // self.weight)
+        spread = np.add.reduceat(charges * (left | self.lead == ZERO), starts) // np.add.reduceat(self.weight, starts)
+        dragged = self.lead - self.head_start - _MOST_AHEAD * (self.held + ONE) * (peak // self.weight)
         least = np.maximum(spread, np.maximum.reduceat(dragged, starts))
         return self.clocks + arrays.ints(np.maximum(np.minimum.reduceat(lead, starts), least))
 
@@ -120,14 +126,15 @@ class Division:
 
         `ledger` has positions.
         """
-        firsts, parent = runs_of(ledger << 32 | queue)
-        self._ledger = ledger
-        self._queues = _Tier(self._accounts, self._ledger_keys, self._roots[:, CLOCK], ledger[firsts], queue[firsts])
-        self._priorities = _Priorities(self._accounts, self._queues.keys, self._queues.rows[:, CLOCK], parent, rank)
-        wanted = self._queues.divide(np.add.reduceat(supply, firsts), wanted, self._slots_per_lease)
+        firsts, _ = by_queue = runs_of(ledger << _ID_BITS | queue)
+        accounts, self._ledger, by_ledger = self._accounts, ledger, (arrays.run_starts(ledger[firsts]), ledger[firsts])
+        self._queues = queues = _Tier(accounts, self._ledger_keys, self._roots[:, CLOCK], by_ledger, queue[firsts])
+        self._priorities = priorities = _Priorities(accounts, queues.keys, queues.rows[:, CLOCK], by_queue, rank)
+        queues.cost, priorities.cost = _cost_or(queues.rows, _GUESS), _cost_or(priorities.rows, _GUESS)
+        wanted = queues.divide(np.add.reduceat(supply, firsts), wanted, self._slots_per_lease)
         if len(firsts) == len(rank):
             return wanted
-        return self._priorities.divide_by_rank(supply, wanted, self._slots_per_lease)
+        return priorities.divide_by_rank(supply, wanted, self._slots_per_lease)
 
     def among_lanes(
         self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints, unseen: Ints | None = None
@@ -138,26 +145,26 @@ class Division:
         """
         if not np.count_nonzero(lanes.fifo):
             return self._among_members(priority, lanes, supply, granted, unseen)
-        self._merge = merge = FifoMerge(runs_of(priority << 32 | lanes.tenant)[1], lanes)
+        self._merge = merge = FifoMerge(runs_of(priority << _ID_BITS | lanes.tenant)[1], lanes)
         won = self._among_members(priority[merge.firsts], merge.members(), merge.sums(supply), granted, unseen)
         return merge.spread(won, supply)
 
     def _among_members(self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints, unseen: Ints | None) -> Ints:
         accounts, above = self._accounts, self._priorities
-        firsts, parent = runs_of(priority << 32 | lanes.tenant)
-        starts, of_tenant = runs_of(priority[firsts])
+        firsts, _ = by_tenant = runs_of(priority << _ID_BITS | lanes.tenant)
+        starts, of_tenant = by_priority = runs_of(priority[firsts])
         # The positions of the priorities that have lanes.
         self._present = present = priority[firsts[starts]]
         self._tenants = tenants = _Tier(
-            accounts, above.keys[present], above.rows[present, CLOCK], of_tenant, lanes.tenant[firsts]
+            accounts, above.keys[present], above.rows[present, CLOCK], by_priority, lanes.tenant[firsts]
         )
         ids = ledgers.lane_ids(lanes.handler, lanes.namespace, lanes.fifo)
-        self._lanes = tier = _Tier(accounts, tenants.keys, tenants.rows[:, CLOCK], parent, ids)
+        self._lanes = tier = _Tier(accounts, tenants.keys, tenants.rows[:, CLOCK], by_tenant, ids)
         self._priority, self._columns = priority, lanes
-        self._handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger][priority], ids)
+        handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger][priority], ids)
         # Thousands of lanes have only a few handlers, so each of those is looked up once.
-        handlers = arrays.distinct(self._handler_keys)
-        self._handler = handlers.searchsorted(self._handler_keys)
+        self._handler_keys = handlers = arrays.distinct(handler_keys)
+        self._handler = handlers.searchsorted(handler_keys)
         self._handler_rows, self._handler_held = accounts.table.get(handlers), accounts.held(handlers)
         tier.cost = _cost_or(tier.rows, _cost_or(self._handler_rows, _GUESS)[self._handler])
         tenants.weight = lanes.weight[firsts]
@@ -180,7 +187,7 @@ class Division:
         """
         charged_ms = self._handler_rows[:, CHARGED_MS]
         turns = arrays.distinct(charged_ms).searchsorted(charged_ms)
-        return np.where(self._handler_held[0] > 0, len(turns), turns).take(self._handler)
+        return np.where(self._handler_held[0] > ZERO, len(turns), turns).take(self._handler)
 
     def long_lanes(self) -> Mask:
         """Returns the lanes whose executions take longer than a prefetch lasts.
@@ -194,7 +201,7 @@ class Division:
 
     def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
         """Makes both divisions. `ledger` ascends, and has a position for each lane."""
-        firsts, priority = runs_of((ledger << 32 | lanes.queue) << 8 | lanes.rank)
+        firsts, priority = runs_of((ledger << _ID_BITS | lanes.queue) << 8 | lanes.rank)
         columns = ledger[firsts], lanes.queue[firsts], lanes.rank[firsts], np.add.reduceat(supply, firsts)
         return self.among_lanes(priority, lanes, supply, self.among_priorities(*columns, wanted))
 
@@ -202,7 +209,7 @@ class Division:
         """Charges the executions that each lane has got in the end. Returns the arguments of `Accounts.restore`."""
         lanes, tenants, priorities, queues = self._lanes, self._tenants, self._priorities, self._queues
         counts = self._merge.sums(counts) if self._merge else counts
-        totals = counts * lanes.cost, lanes.cost * (counts > 0), self._columns.ready - counts
+        totals = counts * lanes.cost, lanes.cost * np.sign(counts), self._columns.ready - counts
         tenants.rows[:, CLOCK] = lanes.advance(*totals)
         priorities.rows[self._present, CLOCK] = tenants.advance(*(totals := _by_parent(lanes, *totals)))
         of_priorities = np.zeros((len(totals), len(priorities.keys)), np.int64)
@@ -224,8 +231,8 @@ class Division:
         table, priority = self._accounts.table, self._priority[served]
         ledger = self._ledger[priority]
         examples = arrays.last_positions(self._handler[served])
-        handler_keys = self._handler_keys[served[examples]]
-        parts = [(handler_keys, table.get(handler_keys), ledger[examples])]
+        handlers = self._handler[served[examples]]
+        parts = [(self._handler_keys[handlers], self._handler_rows.take(handlers, axis=0), ledger[examples])]
         for all_keys, all_rows, positions in (
             (self._ledger_keys, self._roots, ledger),
             (self._queues.keys, self._queues.rows, self._priorities.parent[priority]),
@@ -233,11 +240,11 @@ class Division:
             (self._tenants.keys, self._tenants.rows, self._lanes.parent[served]),
             (self._lanes.keys, self._lanes.rows, served),
         ):
-            firsts = arrays.run_starts(positions)
-            parts.append((all_keys[positions[firsts]], all_rows.take(positions[firsts], axis=0), ledger[firsts]))
+            own = positions[firsts := arrays.run_starts(positions)]
+            parts.append((all_keys[own], all_rows.take(own, axis=0), ledger[firsts]))
         keys, rows, ledger = map(np.concatenate, zip(*parts, strict=True))
         rows[:, LEDGER], rows[:, CHARGED_MS] = self._ledger_keys[ledger], now_ms
-        rows[:, WEIGHT] = np.maximum(rows[:, WEIGHT], 1)
+        rows[:, WEIGHT] = np.maximum(rows[:, WEIGHT], ONE)
         # The lanes of a handler's small and large payloads have one key. NumPy does not say which write would last.
         order = keys.argsort()
         distinct = np.maximum.reduceat(order, arrays.run_starts(keys[order]))
@@ -250,14 +257,15 @@ class Division:
 def runs_of(values: Ints) -> tuple[Ints, Ints]:
     """Returns where each run of equal values starts, and the number of each value's run."""
     starts, numbers = arrays.run_starts(values), np.zeros(len(values), np.int64)
-    numbers[starts[1:]] = 1
-    return starts, numbers.cumsum()
+    numbers[starts[1:]] = ONE
+    return starts, np.add.accumulate(numbers)
 
 
-def _cost_or(rows: Ints, guess: Ints | int) -> Ints:
-    return np.where(rows[:, COST], rows[:, COST], guess)
+def _cost_or(rows: Ints, guess: Ints) -> Ints:
+    return np.where(cost := rows[:, COST], cost, guess)
 
 
 def _by_parent(tier: _Tier, charges: Ints, longest: Ints, left: Ints) -> tuple[Ints, Ints, Ints]:
-    starts = tier.starts
+    if len(starts := tier.starts) == len(charges):
+        return charges, longest, left
     return np.add.reduceat(charges, starts), np.maximum.reduceat(longest, starts), np.add.reduceat(left, starts)

@@ -71,7 +71,10 @@ class WorkerPools:
         if len(self._members) == 1:
             pools = arrays.ints([*self._members]).repeat(len(sessions))
         else:
-            pools = arrays.ints([*map(self._pools.__getitem__, sessions.tolist())])
+            distinct = arrays.distinct(sessions)
+            pools = arrays.ints([self._pools[session] for session in distinct.tolist()])[
+                distinct.searchsorted(sessions)
+            ]
         for _, own in arrays.positions_by_value(pools) if self._occupancy.slot_pools else ():
             if separate := self._occupancy.slot_pools.get(sessions.item(own[0])):
                 pools[own] += _is_among(profiles.take(own), separate.handlers)
