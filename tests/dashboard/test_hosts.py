@@ -1,6 +1,7 @@
-"""The Hosts page agrees with `raftsched hosts`, and the pages of jobs lead to it."""
+"""The Hosts page ranks hosts, agrees with `raftsched hosts`, and the pages of jobs lead to it."""
 
 import json
+import sys
 
 import pytest
 from playwright.sync_api import expect
@@ -37,11 +38,61 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
     visitor.heading.get_by_role("link", name="All hosts").click()
     visitor.sees("3 problems in 5 jobs")
     rows = visitor.main.locator("tbody tr, .hosts li")
-    expect(rows).to_contain_text([one["job_name"] for one in lines])
-    for position, line in enumerate(lines):
-        visitor.sees(line["status"].replace("_", " ").capitalize(), line["detail"], within=rows.nth(position))
+    for line in lines:
+        row = rows.filter(has_text=line["job_name"])
+        visitor.sees(line["status"].replace("_", " ").capitalize(), line["detail"], within=row)
+    expect(rows).to_contain_text(["web1/", "web2/", "db3/", "db2/", "db1/"])
     visitor.check_accessibility()
+
+    visitor.heading.get_by_role("link", name="Every host").click()
+    visitor.sees("web1", "Cannot run jobs", within=rows.first)
+    visitor.sees("<b>No space left</b>", within=rows.filter(has_text="web2"))
+    visitor.check_accessibility()
+    visitor.main.get_by_role("link", name="web1", exact=True).click()
+    visitor.sees("1 problem in 1 job", f"no worker takes mail.send from the queue {name}")
+
+    # A node of release 0.6.0 does not judge hosts.
+    visitor.expected_statuses.add(404)
+    visitor.page.route("**/api/hosts?*", lambda route: route.fulfill(status=404, json={"detail": "no such route"}))
+    visitor.sees("Missing workers and paused queues are not shown", "Skipped")
     visitor.leave()
     # The other tests count the cluster's dead letters and queues.
     for job in (failed, down):
         shop.call("POST", f"jobs/{job}:delete")
+
+
+def test_silent_lines_hide_no_problem(visitor: Visitor, shop: Shop, name: str) -> None:
+    def add(host: str, line: str, command: str) -> str:
+        payload = {"command": command, "env": {"RAFTSCHED_REPORT_STDERR": "1"}}
+        settings = {"labels": {"crontab.source": "root"}, "interval": {"every": "864000s", "start": from_now(days=9)}}
+        return shop.job(f"{host}/{line}", "shell.run", queue=host, payload=payload, max_attempts=1, **settings)
+
+    options = "--shell", f"--name={name}", f"--queue={name}", f"--node={shop.cluster.addresses[1]}"
+    worker = shop.cluster.start_worker_program(name, [sys.executable, "-m", "raftsched.cli.main", "worker", *options])
+    dump = "echo '<b>no database</b>' >&2 | cat"
+    jobs = [add(name, "dump", dump), add(name, "tar", "echo disk full; exit 2")]
+    jobs += [add(name, f"guard-{number}", f"test -e /no/spool{number} && true") for number in range(3)]
+    for job in jobs:
+        shop.call("POST", f"jobs/{job}:trigger")
+    jobs.append(add(f"{name}-down", "dump", dump))
+    try:
+        visitor.open(shop.url)
+        rows = visitor.card("Problems").locator("tbody tr, li")
+        expect(rows).to_contain_text([f"The host {name}-down", "disk full", "<b>no database</b>", "3 crontab lines"])
+        visitor.sees("3 crontab lines", within=rows.last)
+        visitor.check_accessibility()
+        rows.get_by_role("link", name=f"The host {name}-down").click()
+        visitor.sees("1 problem in 1 job")
+
+        visitor.open(shop.url, f"hosts?host={name}")
+        visitor.sees("1 failed, 1 wrote errors, 3 failed silently")
+        visitor.main.get_by_role("link", name="Wrote errors").click()
+        visitor.sees("has written to standard error", dump, "Is reported")
+        visitor.open(shop.url, "alerts")
+        visitor.sees(dump, within=visitor.card("Open"))
+    finally:
+        visitor.leave()
+        for job in jobs:
+            shop.call("POST", f"jobs/{job}:delete")
+        del shop.cluster.workers[name]
+        worker.terminate()

@@ -1,4 +1,4 @@
-"""The execution's page shows a command's output live, as text, in a log of bounded size."""
+"""The execution's page shows a command's output live, as text, in a log of bounded size that can be searched."""
 
 import shlex
 import sys
@@ -28,8 +28,10 @@ def test_a_running_command_is_followed(visitor: Visitor, shop: Shop, name: str, 
     try:
         command = f"cd {shlex.quote(str(tmp_path))}\n{SCRIPT}"
         retry = {"max_attempts": 2, "initial_backoff": "0.05s"}
-        job = shop.job(name, "shell.run", queue=name, payload={"command": command}, retry=retry)
+        payload = {"command": command, "env": {"TEAM": "<i>ops</i>", "RAFTSCHED_HARMLESS_STATUS": "24"}}
+        job = shop.job(name, "shell.run", queue=name, payload=payload, retry=retry)
         visitor.open(shop.url, f"runs/{shop.run_of(job, 'RUNNING')}")
+        visitor.sees(SCRIPT, "TEAM=<i>ops</i>", "Harmless exit status24", within=visitor.card("Command"))
         card = visitor.card("Output")
         log = card.locator("pre")
         visitor.sees("Live", r"<b>bold</b> \u202e \x1b]0;title\x07", "100%", "99", within=card)
@@ -48,9 +50,18 @@ def test_a_running_command_is_followed(visitor: Visitor, shop: Shop, name: str, 
 
         (tmp_path / "end").touch()
         visitor.sees("second attempt", within=card)
+        expect(visitor.heading).to_contain_text("Succeeded")
+        expect(visitor.card("Result")).to_have_count(0)
         card.get_by_label("Attempt").select_option(label="Attempt 1")
         visitor.sees("the end", "<b>bold</b>", "lines not shown here", "bytes omitted", within=card)
         assert log.locator("*").count() < 6_000
+
+        expect(log).not_to_contain_text("0014000")
+        card.get_by_label("Search the output").fill("0014000")
+        visitor.sees("1 matching line", f"{14_000:0100}", within=card)
+        with visitor.page.expect_download() as download:
+            visitor.press("Download")
+        assert f"{14_000:0100}\n" in download.value.path().read_text()
     finally:
         del shop.cluster.workers[name]
         worker.terminate()

@@ -5,7 +5,7 @@ import { sum } from "../lib/format.js";
 import { iso, ms } from "../lib/time.js";
 
 /**
- * Returns one group for each id, the largest first.
+ * Returns one group for each id, the largest first and the minor ones last.
  * @param {Api.FailureGroup[]} parts from the newest page to the oldest
  */
 export function mergedGroups(parts) {
@@ -24,7 +24,7 @@ export function mergedGroups(parts) {
       ...mergedWorkers(same),
       handlers: [...new Set(same.flatMap(({ handlers }) => handlers))],
     }))
-    .sort((one, other) => other.count - one.count);
+    .sort((one, other) => Number(!!one.is_minor) - Number(!!other.is_minor) || other.count - one.count);
 }
 
 /** @param {Api.FailureGroup[]} same */

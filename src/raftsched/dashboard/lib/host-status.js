@@ -1,6 +1,7 @@
-// Decides how the latest tick of each job went, from the lists of jobs, workers and queues. cli/hosts/statuses.py has
-// the same rules, and tests/dashboard/test_hosts.py compares the two.
+// Decides how the latest tick of each job went, from its runs and the node's judgement of its host.
+// cli/hosts/statuses.py has the same rules, and tests/dashboard/test_hosts.py compares the two.
 
+export const SHELL_HANDLER = "shell.run";
 export const HOST_LABEL = "host";
 export const DECLARED_AS_LABEL = "declared-as";
 // The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
@@ -32,9 +33,10 @@ const SKIP_WORDS = {
 
 /** @typedef {[status: string, words: string]} Finding */
 /**
- * One job's line. `status` is the most serious finding, and `detail` has all findings in words.
+ * One job's line. `status` is the most serious finding, and `detail` has all findings in words. `judged` is the node's
+ * judgement of the host, if the job has a run ahead.
  * @typedef {{host: string, job: Api.Job, run?: Api.Run, tick?: string | null, status: string, isProblem: boolean,
- *   detail: string}} HostStatus
+ *   detail: string, judged?: Api.Host}} HostStatus
  */
 
 /** @param {string} status */
@@ -46,32 +48,27 @@ const tickMs = ({ scheduled_for }) => Date.parse(scheduled_for ?? "");
 /**
  * Returns the status of each job that is not cancelled, problems first.
  * @param {Api.Job[]} jobs oldest first
- * @param {Api.Worker[] | undefined} workers undefined if they are unknown
- * @param {Api.QueueStatus[]} queues at least those that are paused
+ * @param {(job: Api.Job) => Api.Host | undefined} hostOf returns undefined if the host is unknown
  */
-export function hostStatuses(jobs, workers, queues) {
-  const served = (workers ?? []).flatMap((worker) => worker.queues.map((queue) => ({ queue, worker })));
-  /** @type {Map<string, Api.Worker[]>} */
-  const byQueue = new Map(served.map(({ queue }) => [queue, []]));
-  for (const { queue, worker } of served) byQueue.get(queue)?.push(worker);
-  const paused = new Set(queues.filter(({ pause }) => pause).map(({ name }) => name));
+export function hostStatuses(jobs, hostOf) {
   // A finished job keeps its name when a successor takes it, so only the newest job of each name counts.
   const newest = new Map(jobs.map((job) => [job.name ? `${job.namespace}/${job.name}` : job.job_id, job]));
   return [...newest.values()]
     .filter((job) => !job.cancel_time)
-    .map((job) => hostStatus(job, workers && (byQueue.get(job.queue) ?? []), paused.has(job.queue)))
+    .map((job) => hostStatus(job, hostOf(job)))
     .sort(
       (one, other) =>
         rank(one.status) - rank(other.status) || Number(one.host > other.host) - Number(one.host < other.host),
     );
 }
 
-/** @param {Api.Job} job @param {Api.Worker[] | undefined} workers @param {boolean} isQueuePaused @returns {HostStatus} */
-function hostStatus(job, workers, isQueuePaused) {
+/** @param {Api.Job} job @param {Api.Host | undefined} host @returns {HostStatus} */
+function hostStatus(job, host) {
   // The replay of an earlier tick is the newest execution, but must not hide the latest tick.
-  const executions = job.recent_runs.filter(({ skip_reason }) => !skip_reason);
+  const recent = job.recent_runs.slice(0, RECENT_RUNS);
+  const executions = recent.filter(({ skip_reason }) => !skip_reason);
   const run = executions.sort((one, other) => tickMs(other) - tickMs(one)).at(0) ?? job.last_run ?? undefined;
-  const skip = latestSkip(job, run);
+  const skip = latestSkip(recent, run);
   /** @type {Finding[]} */
   const findings = [];
   // An execution that misses its start deadline is cancelled, and the skip gives the reason.
@@ -83,10 +80,8 @@ function hostStatus(job, workers, isQueuePaused) {
     findings.push(["NO_RUN", job.last_execution_id ? "its runs are no longer kept" : "not due yet"]);
   const [[latest]] = findings;
   if (job.status === "PAUSED") findings.push(["PAUSED", `the job is paused${job.pause_note && `: ${job.pause_note}`}`]);
-  if (job.next_run_at || ["WAITING", "RETRYING", "RUNNING"].includes(latest)) {
-    if (isQueuePaused) findings.push(["PAUSED", "its queue is paused"]);
-    if (workers) findings.push(...workerFindings(job, workers, latest === "RUNNING"));
-  }
+  const needsHost = job.next_run_at || ["WAITING", "RETRYING", "RUNNING"].includes(latest);
+  if (host && needsHost) findings.push(...hostFindings(job, host, latest === "RUNNING"));
   const [[status]] = findings.sort(([one], [other]) => rank(one) - rank(other));
   return {
     host: job.labels[HOST_LABEL] || job.queue,
@@ -96,15 +91,16 @@ function hostStatus(job, workers, isQueuePaused) {
     status,
     isProblem: rank(status) < rank("WAITING"),
     detail: ["RUNNING", "SUCCEEDED"].includes(status) ? "" : findings.map(([, words]) => words).join("; "),
+    judged: needsHost ? host : undefined,
   };
 }
 
 /**
  * Returns the newest unintended skip, unless `run` is of a later tick.
- * @param {Api.Job} job @param {Api.Run | undefined} run
+ * @param {Api.Run[]} recent @param {Api.Run | undefined} run
  */
-function latestSkip(job, run) {
-  const skip = job.recent_runs.find(({ skip_reason }) => skip_reason && !INTENDED_SKIPS.includes(skip_reason));
+function latestSkip(recent, run) {
+  const skip = recent.find(({ skip_reason }) => skip_reason && !INTENDED_SKIPS.includes(skip_reason));
   if (!skip || !run || tickMs(skip) > tickMs(run)) return skip;
   return tickMs(skip) === tickMs(run) && run.outcome === "CANCELLED" ? skip : undefined;
 }
@@ -119,13 +115,9 @@ function runFinding({ outcome, error }) {
   return ["WAITING", "a run is waiting"];
 }
 
-/** @param {Api.Job} job @param {Api.Worker[]} workers @param {boolean} isRunning @returns {Finding[]} */
-function workerFindings(job, workers, isRunning) {
-  const suitable = workers.filter(({ handlers }) => !handlers.length || handlers.includes(job.handler));
-  // A worker that was started after a crash does not bring back the run of its absent predecessor.
-  if (isRunning && suitable.some(({ absent_since }) => absent_since)) {
-    return [["ABSENT", "a worker of its queue has lost contact during a run"]];
-  }
-  if (suitable.some(({ absent_since, draining }) => !absent_since && (isRunning || !draining))) return [];
-  return [["NO_WORKER", `no worker takes ${job.handler} from the queue ${job.queue}`]];
+/** @param {Api.Job} job @param {Api.Host} host @param {boolean} isRunning @returns {Generator<Finding>} */
+function* hostFindings({ handler, queue }, { paused, absent, has_worker }, isRunning) {
+  if (paused) yield ["PAUSED", "its queue is paused"];
+  if (isRunning && absent) yield ["ABSENT", "a worker of its queue has lost contact during a run"];
+  else if (!has_worker) yield ["NO_WORKER", `no worker takes ${handler} from the queue ${queue}`];
 }

@@ -18,6 +18,23 @@ const TAIL_COST = 4000;
 const LINE_COST = 50;
 const HUES = ["grey", "red", "green", "yellow", "blue", "magenta", "cyan", ""];
 
+const STYLES = new RegExp(`${ESC}\\[[0-9;:]{0,60}[mK]`, "g");
+
+/**
+ * Returns the lines of `text` that contain `wanted` in any case, each after its number, and their count.
+ * @param {string} text @param {string} wanted
+ */
+export function matchingLines(text, wanted) {
+  const [terminal, lowered] = [new Terminal(), wanted.toLowerCase()];
+  let found = 0;
+  for (const [at, line] of text.replace(STYLES, "").split("\n").entries()) {
+    if (!line.toLowerCase().includes(lowered)) continue;
+    terminal.write(`${ESC}[90m${at + 1}:${ESC}[0m ${line.replaceAll("\r", " ")}\n`);
+    found++;
+  }
+  return { terminal, found };
+}
+
 export class Terminal {
   /** @type {Line[]} */
   head = [];

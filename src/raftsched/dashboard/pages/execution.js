@@ -7,10 +7,12 @@ import { confirmationDialog, irreversibleAction } from "../dialogs/final.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { navigate } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
 import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
+import { payloadCard, standardErrorNotice } from "../panels/command.js";
 import { explainExecution } from "../panels/explanation.js";
 import { journalCard } from "../panels/journal.js";
 import { outputCard } from "../panels/output.js";
@@ -31,7 +33,6 @@ export function executionPage(execution_id) {
   const title = `Execution ${execution_id}`;
   return loadedPage(title, read("GET /api/executions/{execution_id}", { execution_id }), (run) => {
     const job = read("GET /api/jobs/{job_id}", { job_id: run.job_id }, { everyMs: MINUTE_MS });
-    const ownPayload = dataOf(run, "payload");
     return [
       heading(title, {
         parent: [link("Jobs", "jobs"), "/", jobLink(run)],
@@ -39,24 +40,34 @@ export function executionPage(execution_id) {
         detail: graphLink(run, "Show this tick in the graph") || parentLink(run),
         actions: actions(run, job.data),
       }),
-      explainExecution(execution_id),
+      standardErrorNotice("execution_id", execution_id) ?? explainExecution(execution_id),
       journalCard(run),
       outputCard(run),
       columns(
         [progress(run), !run.journal?.entries && childrenCard(run, execution_id), attempts(run)],
         [
-          run.status === "SUCCEEDED" &&
-            loaded(
-              read("GET /api/executions/{execution_id}/result", { execution_id }, { everyMs: HOUR_MS }),
-              (response) => dataCard("Result", dataOf(response, "result")),
-            ),
+          run.status === "SUCCEEDED" && resultCard(run, execution_id),
           details(run, job.data),
-          ownPayload
-            ? dataCard("Payload", ownPayload, "Given to this execution only.")
-            : loaded(job, (owner) => dataCard("Payload", dataOf(owner, "payload"), "The job's current payload.")),
+          dataOf(run, "payload")
+            ? payloadCard(run, "Given to this execution only.")
+            : loaded(job, (owner) => payloadCard(owner, "The job's current payload.")),
         ],
       ),
     ];
+  });
+}
+
+/**
+ * A command's result repeats its output, so it is shown only if no log was kept.
+ * @param {Api.Execution} run @param {string} execution_id
+ */
+function resultCard({ handler, attempts: all }, execution_id) {
+  const isCommand = handler === SHELL_HANDLER;
+  if (isCommand && all.at(-1)?.output) return undefined;
+  const reading = read("GET /api/executions/{execution_id}/result", { execution_id }, { everyMs: HOUR_MS });
+  return loaded(reading, (response) => {
+    const result = dataOf(response, "result");
+    return (!isCommand || !!result?.text) && dataCard("Result", result);
   });
 }
 

@@ -12,13 +12,13 @@ import { auditList } from "../panels/audit.js";
 import { backfills, hasRunningBackfill } from "../panels/backfills.js";
 import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
 import { comingTicks } from "../panels/coming-ticks.js";
+import { commandOf, payloadCard, standardErrorNotice } from "../panels/command.js";
 import { explainJob } from "../panels/explanation.js";
 import { hasQueuedRun, occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
 import { isWaiting, retryJob, unfinishedExecutions } from "../panels/retries.js";
 import { runTimes } from "../panels/run-times.js";
 import { settings } from "../panels/settings.js";
 import { action } from "../ui/action.js";
-import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, empty, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { graphLink, hostsLink, jobName, scheduleName } from "../ui/names.js";
@@ -52,6 +52,7 @@ export function jobPage(id) {
         ],
         actions: actions(job),
       }),
+      standardErrorNotice("job_id", job_id),
       explainJob(job_id),
       occurrenceRibbon(job),
       columns(
@@ -63,7 +64,7 @@ export function jobPage(id) {
           recurs && backfills(job),
           !recurs && changes,
         ],
-        [settings(job), dataCard("Payload", dataOf(job, "payload")), recurs && changes],
+        [commandOf(job) ? [payloadCard(job), settings(job)] : [settings(job), payloadCard(job)], recurs && changes],
       ),
     ];
   });

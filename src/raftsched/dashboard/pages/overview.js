@@ -10,7 +10,7 @@ import { clock, duration, durationMs, MINUTE_MS, ms, now } from "../lib/time.js"
 import { alertGroups } from "../panels/alert-groups.js";
 import { backlog } from "../panels/backlog.js";
 import { executionTable } from "../panels/execution-table.js";
-import { causeTable, largestCauses } from "../panels/failure-causes.js";
+import { causeTable, largestCauses, minorCauses } from "../panels/failure-causes.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
@@ -135,7 +135,10 @@ function failing() {
   const { reading, groups } = largestCauses();
   return loaded(reading, (response) =>
     groups.length
-      ? causeTable(groups, response)
+      ? [
+          groups.some(({ is_minor }) => !is_minor) && causeTable(groups, response),
+          h("ul.lines.problems", {}, minorCauses(groups)),
+        ]
       : empty(response.next_cursor ? "No failures among the latest executions" : "Nothing is failing"),
   );
 }

@@ -5,6 +5,7 @@ import { barChart } from "../charts/bars.js";
 import { sparkline } from "../charts/sparkline.js";
 import { h } from "../lib/dom.js";
 import { count, plural, roughly } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { clock, DAY_MS, day, duration, durationMs, moment, ms } from "../lib/time.js";
@@ -79,6 +80,7 @@ export function taskPage(handler) {
     h(
       "div.row.links",
       {},
+      commandsLink(where),
       link("Executions of this task", "runs", where),
       link("Failed executions", "runs", { ...where, status: "unresolved" }),
     ),
@@ -93,6 +95,13 @@ export function taskPage(handler) {
       ),
   ];
 }
+
+/**
+ * All commands share one handler, so their figures are told apart on the Hosts page.
+ * @param {{handler: string, namespace: string}} task
+ */
+const commandsLink = ({ handler, namespace }) =>
+  handler === SHELL_HANDLER && link("Each command's runs", "hosts", { handler, namespace });
 
 const tooEarly = () =>
   (status().data?.level ?? STATS_LEVEL) < STATS_LEVEL &&
@@ -144,7 +153,10 @@ function taskTable(tasks) {
       (task) =>
         twoLines(
           h("div.caption", {}, taskLink(task, period), slowdownBadge(task)),
-          task.slowdown && slowdownText(task.slowdown),
+          (task.slowdown || task.handler === SHELL_HANDLER) && [
+            task.slowdown && `${slowdownText(task.slowdown)} `,
+            commandsLink(task),
+          ],
         ),
       "wide",
     ],

@@ -3,6 +3,7 @@
 
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { duration, moment, ms, now } from "../lib/time.js";
 import { block, visible } from "../ui/data.js";
 import { card, code, empty } from "../ui/layout.js";
@@ -34,6 +35,8 @@ export function attempts(run) {
         const outcome = outcomeOf(attempt, run);
         // The execution stores a longer text of the newest error than the attempt does.
         const error = (attempt === lastFailure && run.error) || attempt.error;
+        // A command's error quotes the end of its output.
+        const isInLog = run.handler === SHELL_HANDLER && !!attempt.output;
         return h(
           "li",
           { class: appearance(outcome).tone },
@@ -54,7 +57,7 @@ export function attempts(run) {
           error &&
             h(
               "details",
-              { open: attempt === lastFailure },
+              { open: attempt === lastFailure && !isInLog },
               h("summary", {}, errorLine(visible(error))),
               block(visible(error)),
             ),

@@ -6,8 +6,10 @@ import { may } from "../api/rights.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
+import { icon } from "../ui/icon.js";
 import { isLevelKnown, ranked } from "../ui/job-search.js";
-import { link, NOTHING } from "../ui/layout.js";
+import { link, NOTHING, prose } from "../ui/layout.js";
 import { className, inNamespace, latestMessage, stepName } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
@@ -26,46 +28,75 @@ export function largestCauses() {
   return { reading, groups: mergedGroups(reading.data?.items ?? []).slice(0, SHOWN_CAUSES) };
 }
 
-/** @param {Api.FailureGroup[]} groups @param {Api.ListFailureGroupsResponse} response */
+/**
+ * Returns the table of the groups that are not minor.
+ * @param {Api.FailureGroup[]} groups @param {Api.ListFailureGroupsResponse} response
+ */
 export function causeTable(groups, { totals, next_cursor }) {
   const more = (totals?.groups ?? 0) - groups.length;
   const sign = next_cursor || totals?.uncounted ? "+" : "";
   const others = groups.reduce((rest, group) => rest - group.count, totals?.count ?? 0);
   return [
-    table(groups, ({ id }) => id, [
+    table(
+      groups.filter(({ is_minor }) => !is_minor),
+      ({ id }) => id,
       [
-        "Task and cause",
-        (group) =>
-          h(
-            "div.cause",
-            {},
-            link(taskName(group), `runs/${group.example?.execution_id}`),
-            h("p.detail.clamped", { title: latestMessage(group) }, causeText(group)),
-          ),
-        "widest",
+        [
+          "Task and cause",
+          (group) =>
+            h(
+              "div.cause",
+              {},
+              link(h("span.clamped", {}, taskName(group)), `runs/${group.example?.execution_id}`),
+              h("p.detail.clamped", { title: latestMessage(group) }, causeText(group)),
+            ),
+          "widest",
+        ],
+        [
+          "Failed",
+          (group) =>
+            twoLines(
+              h("strong", {}, link(`${count(group.count)}${sign}`, "failures", { cause: group.id })),
+              group.count > group.dead_letters &&
+                `${group.dead_letters ? count(group.count - group.dead_letters) : "all"} retrying`,
+            ),
+          "number",
+        ],
+        [
+          "Since",
+          (group) => twoLines(ago(group.first_time), group.count > 1 && ["latest\u00a0", ago(group.last_time)]),
+        ],
+        ["Workers", (group) => failedWorkers(group) ?? NOTHING],
+        may("ReplayDeadLetters") && [
+          "Actions",
+          (group) => groupActions(group, { namespace: group.task ? group.example?.namespace : undefined }),
+          "actions",
+        ],
       ],
-      [
-        "Failed",
-        (group) =>
-          twoLines(
-            h("strong", {}, link(`${count(group.count)}${sign}`, "failures", { cause: group.id })),
-            group.count > group.dead_letters &&
-              `${group.dead_letters ? count(group.count - group.dead_letters) : "all"} retrying`,
-          ),
-        "number",
-      ],
-      ["Since", (group) => twoLines(ago(group.first_time), group.count > 1 && ["latest\u00a0", ago(group.last_time)])],
-      ["Workers", (group) => failedWorkers(group) ?? NOTHING],
-      may("ReplayDeadLetters") && [
-        "Actions",
-        (group) => groupActions(group, { namespace: group.task ? group.example?.namespace : undefined }),
-        "actions",
-      ],
-    ]),
+    ),
     stillCounting(totals),
     more > 0 && h("p.detail", {}, link(plural(more, "rarer cause"), "failures"), ` with ${plural(others, "failure")}`),
   ];
 }
+
+/**
+ * Returns an item of the list of problems for each minor group.
+ * @param {Api.FailureGroup[]} groups
+ */
+export const minorCauses = (groups) =>
+  groups
+    .filter(({ is_minor }) => is_minor)
+    .map((group) =>
+      minorLine(
+        `${plural(group.count, "run")} of crontab lines exited with 1 in silence.`,
+        failedWorkers(group),
+        group.id,
+      ),
+    );
+
+/** @param {string} summary @param {import("../lib/dom.js").Child} detail @param {string} cause */
+export const minorLine = (summary, detail, cause) =>
+  h("li.plain", {}, icon("info"), h("div", {}, link(prose(summary), "failures", { cause }), h("p.detail", {}, detail)));
 
 /** @param {Api.FailureTotals | null | undefined} totals */
 export const stillCounting = (totals) =>
@@ -85,7 +116,7 @@ export function taskName({ task, handlers, example, count }) {
  * @param {Api.FailureGroup} group
  */
 export const errorClass = ({ error_class, example }) =>
-  error_class && example?.handler !== "shell.run" ? className(error_class) : "";
+  error_class && example?.handler !== SHELL_HANDLER ? className(error_class) : "";
 
 /** @param {Api.FailureGroup} group */
 function causeText(group) {
@@ -95,15 +126,21 @@ function causeText(group) {
 }
 
 /** @param {Api.FailureGroup} group */
-export function failedWorkers({ workers, worker_count }) {
-  const named = workers.slice(0, NAMED_WORKERS);
+export function failedWorkers({ workers, worker_count, handlers }) {
+  // The workers of a command are its hosts, which an operator needs to know.
+  const named = handlers.includes(SHELL_HANDLER) ? workers : workers.slice(0, NAMED_WORKERS);
   if (!named.length) return undefined;
   return h(
     "span",
     {},
     named.map((one, at) => [
       at > 0 && ", ",
-      h("span.failed-worker", {}, one.name, worker_count > 1 && h("span.muted", {}, ` (${count(one.count)})`)),
+      h(
+        "span.failed-worker",
+        {},
+        one.name,
+        worker_count > 1 && one.count > 1 && h("span.muted", {}, ` (${count(one.count)})`),
+      ),
     ]),
     worker_count > named.length && h("span.muted", {}, ` and ${count(worker_count - named.length)} more`),
   );

@@ -5,12 +5,13 @@ import { members, status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { moment, relative } from "../lib/time.js";
 import { icon } from "../ui/icon.js";
 import { card, link, notice, prose } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { closeCircuitButton } from "./circuits.js";
-import { causeTable, largestCauses } from "./failure-causes.js";
+import { causeTable, largestCauses, minorCauses, minorLine } from "./failure-causes.js";
 
 /**
  * The page to link to for each kind of problem, if the problem names no execution, job or queue.
@@ -31,8 +32,12 @@ const PAGES = {
   FAILING: "failures",
   DEAD_LETTERS: "failures",
   ALERT: "alerts",
+  STANDARD_ERROR: "alerts",
   SIZE_BUDGET: "nodes",
 };
+
+// The kinds of problems that follow the table of causes, in their order.
+const LATER_KINDS = ["FAILING", "DEAD_LETTERS", "STANDARD_ERROR", "ALERT"];
 
 export function health() {
   const { data, problem } = read("GET /api/health", {});
@@ -60,43 +65,74 @@ export function health() {
 const unknown = (reason) => notice("plain", "The cluster's health is not known", reason);
 
 /**
- * Lists the problems of nodes and workers, then the largest causes of failures, and then the failing jobs with another
- * cause. A flood of one error thus cannot hide that a nightly job has failed.
+ * Lists the problems of nodes, workers and hosts, then the largest causes of failures, and then the failing jobs with
+ * another cause. A flood of one error thus cannot hide that a nightly job has failed. Commands that wrote to standard
+ * error, the alerts of rules, and the minor failures follow.
  * @param {Api.HealthProblem[]} problems @param {ReturnType<typeof largestCauses>} causes
  */
 function problemList(problems, { reading, groups }) {
   const shown = new Set(groups.map(({ id }) => id));
-  /** @param {Api.HealthProblem} problem */
-  const isFailure = ({ kind }) => kind === "FAILING" || kind === "DEAD_LETTERS";
   const isCovered = reading.pending || groups.length > 0;
-  const rest = problems.filter(
-    (one) => !shown.has(one.failure_group) && !(isCovered && isFailure(one) && (reading.pending || !one.execution_id)),
+  /** @param {Api.HealthProblem} one */
+  const isRepeated = (one) =>
+    (shown.has(one.failure_group) && !isMinor(one)) ||
+    (one.kind === "FAILING" && reading.pending) ||
+    (one.kind === "DEAD_LETTERS" && isCovered) ||
+    (one.kind === "ALERT" && problems.some((other) => explains(other, one)));
+  const rest = Map.groupBy(
+    problems.filter((one) => !isRepeated(one) && !isMinor(one)),
+    ({ kind }) => LATER_KINDS.find((later) => later === kind) ?? "first",
   );
+  const minor = problems.filter(isMinor);
+  // A minor group outlasts its problem if its lines have succeeded since.
+  const outlasting = groups.filter(({ id }) => minor.every(({ failure_group }) => failure_group !== id));
+  const major = groups.filter(({ is_minor }) => !is_minor);
   /** @param {Api.HealthProblem} problem */
   const hasShownError = ({ worker, handler }) =>
     groups.some((group) => group.handlers.includes(handler) && group.workers.some(({ name }) => name === worker));
   /** @param {Api.HealthProblem[]} some */
-  const lines = (some) =>
-    some.length > 0 &&
-    h(
-      "ul.lines.problems",
-      {},
-      some.map((one) => problemLine(hasShownError(one) ? { ...one, error: "" } : one)),
-    );
+  const lines = (some = []) => some.map((one) => problemLine(hasShownError(one) ? { ...one, error: "" } : one));
+  /** @param {import("../lib/dom.js").Child[]} items */
+  const list = (items) => items.length > 0 && h("ul.lines.problems", {}, items);
   return card(
     "Problems",
-    groups.length > 0 && link("All failures", "failures"),
-    lines(rest.filter((one) => !isFailure(one))),
-    problems.some(isFailure) || groups.length
-      ? loaded(reading, (response) => groups.length > 0 && causeTable(groups, response))
+    [
+      problems.some(({ kind }) => kind === "ALERT") && link("All alerts", "alerts"),
+      groups.length > 0 && link("All failures", "failures"),
+    ],
+    list(lines(rest.get("first"))),
+    groups.length || problems.some(({ kind }) => kind === "FAILING" || kind === "DEAD_LETTERS")
+      ? loaded(reading, (response) => major.length > 0 && causeTable(groups, response))
       : undefined,
-    lines(rest.filter(isFailure)),
+    list([
+      ...LATER_KINDS.flatMap((kind) => lines(rest.get(kind))),
+      ...minor.map(minorProblem),
+      ...minorCauses(outlasting),
+    ]),
   );
 }
 
+/**
+ * Whether the problem is that of a minor failure group. Any other problem of a failed execution names its queue.
+ * @param {Api.HealthProblem} problem
+ */
+const isMinor = ({ kind, failure_group, queue }) => kind === "FAILING" && !!failure_group && !queue;
+
+/** @param {Api.HealthProblem} problem */
+const minorProblem = ({ summary, next_step, failure_group }) => minorLine(summary, prose(next_step), failure_group);
+
+/**
+ * Whether a problem is about the job of a rule's alert, or says that nothing can run in the job's queue.
+ * @param {Api.HealthProblem} problem @param {Api.HealthProblem} alert
+ */
+const explains = ({ kind, job_id, queue }, alert) =>
+  kind === "NO_WORKER" ? !!queue && queue === alert.queue : kind !== "ALERT" && !!job_id && job_id === alert.job_id;
+
 /** @param {Api.HealthProblem} problem */
 function problemLine({ kind, severe, summary, next_step, since_time, may_be_older, error, ...about }) {
+  const isHost = kind === "NO_WORKER" && about.handler === SHELL_HANDLER;
   const path =
+    (isHost && "hosts") ||
     ((about.worker || kind === "WORKER_PROBED") && "workers") ||
     (about.execution_id && `runs/${about.execution_id}`) ||
     (about.job_id && `jobs/${about.job_id}`) ||
@@ -116,7 +152,7 @@ function problemLine({ kind, severe, summary, next_step, since_time, may_be_olde
     h(
       "div",
       {},
-      path ? link(summary, path) : h("strong", {}, summary),
+      path ? link(summary, path, isHost ? { host: about.queue } : {}) : h("strong", {}, summary),
       h("p.detail", {}, error && h("span.clamped", {}, error), since, prose(step)),
       kind === "HANDLER_PACED" && about.handler && closeCircuitButton("handler", about.handler),
     ),

@@ -1,11 +1,14 @@
-// Shows an attempt's output as a log, which follows its end unless the user has scrolled up.
+// Shows an attempt's output as a log, which follows its end unless the user has scrolled up, and searches and saves it.
 
 import { logOf, shownLog } from "../api/output.js";
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
+import { route } from "../lib/route.js";
+import { matchingLines } from "../lib/terminal.js";
 import { visible } from "../ui/data.js";
-import { card, code } from "../ui/layout.js";
+import { filter } from "../ui/filters.js";
+import { card } from "../ui/layout.js";
 
 /** @import {Log} from "../api/output.js" */
 /** @import {View} from "../lib/dom.js" */
@@ -15,6 +18,9 @@ const NEAR_END_PIXELS = 8;
 
 // The attempt that the user has chosen. Without a choice, the card moves on to each new attempt.
 let chosen = { execution: "", token: "" };
+
+// The latest search, which is repeated only if its `key` changes.
+let searched = { key: "", ...matchingLines("", " ") };
 
 /**
  * The views of the lines that have ended. `render` skips a view that it has drawn before.
@@ -55,26 +61,50 @@ export function outputCard(run) {
       all.length > 1 && h("select", { "aria-label": "Attempt", onchange }, options),
     ],
     log.pending && h("div.loading", {}, h("span.unseen", {}, "Loading")),
-    log.terminal.isEmpty ? !log.pending && !log.remark && h("p.muted", {}, nothing) : lines(log, execution),
+    log.terminal.isEmpty
+      ? !log.pending && !log.remark && h("p.muted", {}, nothing)
+      : searchableLines(log, `execution-${execution}-attempt-${attempt.number}.log`),
     log.remark && h("p.detail", { role: "status" }, log.remark),
   );
 }
 
-/** @param {Log} log @param {string} execution */
-function lines(log, execution) {
-  const { head, dropped, droppedGapBytes, tail, current } = log.terminal;
+/** @param {Log} log @param {string} fileName */
+function searchableLines(log, fileName) {
+  const { find } = route().query;
+  const key = `${log.token} ${log.version} ${find}`;
+  if (find && searched.key !== key) searched = { key, ...matchingLines(log.text, find) };
+  return [
+    h(
+      "div.row",
+      {},
+      filter("Search the output", "find", { type: "search" }),
+      h("button", { type: "button", onclick: () => download(log.text, fileName) }, "Download"),
+      h("span.muted", { role: "status" }, find && plural(searched.found, "matching line")),
+    ),
+    find ? searched.found > 0 && lines(log, searched.terminal) : lines(log, log.terminal),
+  ];
+}
+
+/** @param {string} text @param {string} fileName */
+function download(text, fileName) {
+  const url = URL.createObjectURL(new Blob([text], { type: "text/plain" }));
+  Object.assign(document.createElement("a"), { href: url, download: fileName }).click();
+  URL.revokeObjectURL(url);
+}
+
+/** @param {Log} log @param {Log["terminal"]} terminal */
+function lines(log, { head, dropped, droppedGapBytes, tail, current }) {
   /** @param {{target: HTMLElement}} event */
   const onscroll = ({ target }) => {
     const isAtEnd = target.scrollHeight - target.scrollTop - target.clientHeight < NEAR_END_PIXELS;
     if (isAtEnd !== log.followsEnd) redraw();
     log.followsEnd = isAtEnd;
   };
-  const command = code(`raftsched execution logs ${execution}`);
   return h(
     "pre.log",
-    { key: log.token, tabindex: 0, onscroll },
+    { key: `${log.token} ${route().query.find}`, tabindex: 0, onscroll },
     head.map(endedLine),
-    dropped > 0 && h("span.gap", {}, `${plural(dropped, "line")} not shown here; see `, command),
+    dropped > 0 && h("span.gap", {}, `${plural(dropped, "line")} not shown here; search or download the output`),
     droppedGapBytes > 0 && gap(droppedGapBytes),
     tail.map(endedLine),
     current.pieces.length > 0 && lineView(current),

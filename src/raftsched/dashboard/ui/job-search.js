@@ -3,6 +3,7 @@
 
 import { status } from "../api/cluster.js";
 import { h } from "../lib/dom.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { visible } from "./data.js";
 import { exactFilter, filter } from "./filters.js";
@@ -15,6 +16,8 @@ const CONTENTS_LEVEL = 5;
 const ARGUMENT_LEVEL = 6;
 const RANKING_LEVEL = 6;
 const TEXT_MAX_LENGTH = 200;
+// A preview is not JSON: it may be cut off, and its escapes are decoded.
+const PREVIEWED_COMMAND = /^{"command": ?"(.*?)(?:", ?"(?:stdin|env|user)":|"}$|$)/s;
 
 const level = () => status().data?.level ?? 0;
 
@@ -79,10 +82,11 @@ const oneLine = (text) => visible(text).replace(/\s+/g, " ");
 /**
  * Shows the job key and the beginning of the payload on one line, or nothing if there is neither. Each is isolated, so
  * that right-to-left text does not move its neighbours.
- * @param {{key?: string, job_key?: string, payload_preview?: string}} subject
+ * @param {{key?: string, job_key?: string, payload_preview?: string, handler?: string}} subject
  */
-export function argumentsLine({ job_key, key = job_key, payload_preview }) {
-  const preview = payload_preview === "{}" ? "" : oneLine(payload_preview ?? "");
+export function argumentsLine({ job_key, key = job_key, payload_preview = "", handler }) {
+  const command = handler === SHELL_HANDLER && payload_preview.match(PREVIEWED_COMMAND)?.[1];
+  const preview = payload_preview === "{}" ? "" : oneLine(command || payload_preview);
   if (!key && !preview) return undefined;
   const title = [key && `Job key: ${oneLine(key)}`, preview].filter(Boolean).join("\n");
   return h(

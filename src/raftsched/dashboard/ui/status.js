@@ -32,6 +32,8 @@ const LOOKS = {
   UPSTREAM_FAILED: ["warn", "skip"],
   TICK_SKIPPED: ["warn", "skip", "Skipped"],
   RUN_CANCELLED: ["warn", "dash", "Cancelled"],
+  STANDARD_ERROR: ["warn", "warning", "Wrote errors"],
+  CANNOT_RUN: ["bad", "warning", "Cannot run jobs"],
   ABSENT: ["bad", "warning", "Worker absent"],
   FAILED: ["bad", "cross"],
   CHILD_FAILED: ["bad", "cross"],

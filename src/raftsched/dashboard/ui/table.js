@@ -5,10 +5,11 @@ import { h } from "../lib/dom.js";
 /** @import {Child} from "../lib/dom.js" */
 
 /**
- * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, and an
- * `actions` column hides its heading. A `widest` column gets extra width if the table shows arguments.
+ * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, a `half`
+ * column half of the table, and an `actions` column hides its heading. A `widest` column gets extra width if the table
+ * shows arguments.
  * @template T
- * @typedef {[string, (row: T) => Child, ("number" | "wide" | "widest" | "actions")?]} Column
+ * @typedef {[string, (row: T) => Child, ("number" | "wide" | "half" | "widest" | "actions")?]} Column
  */
 
 /** @template T @param {T[]} rows @param {(row: T) => unknown} key @param {(Column<T> | false)[]} wanted */
