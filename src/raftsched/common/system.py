@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 if sys.platform != "win32":
     import fcntl
+    import grp
 
     # This import also spares the first `getpass.getuser` its own, perhaps while another thread forks.
     import pwd
@@ -440,7 +441,34 @@ def switch_to(account: Account) -> dict[str, Any]:
         raise NotImplementedError
     if account.uid == os.geteuid():
         return {}
-    return {"user": account.uid, "group": account.gid, "extra_groups": os.getgrouplist(account.name, account.gid)}
+    return {"user": account.uid, "group": account.gid, "extra_groups": group_ids(account)}
+
+
+def group_ids(account: Account) -> list[int]:
+    """Returns the ids of all the user's groups."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    return os.getgrouplist(account.name, account.gid)
+
+
+def find_group_id(name: str) -> int | None:
+    if sys.platform != "win32":
+        with contextlib.suppress(KeyError, ValueError):
+            return grp.getgrnam(name).gr_gid
+    return None
+
+
+def find_resource(name: str) -> tuple[int, int] | None:
+    """Returns the number of a resource of setrlimit(2), such as "nofile", and the value that lifts its limit."""
+    if sys.platform == "linux":
+        if name == "nofile":
+            # Linux refuses an infinite number of files.
+            with contextlib.suppress(OSError):
+                return resource.RLIMIT_NOFILE, int(Path("/proc/sys/fs/nr_open").read_text())
+        # Python has no name for RLIMIT_LOCKS.
+        if (number := 10 if name == "locks" else getattr(resource, f"RLIMIT_{name.upper()}", None)) is not None:
+            return number, resource.RLIM_INFINITY
+    return None
 
 
 def give_to(account: Account, path: str) -> None:

@@ -187,7 +187,7 @@ def install(file: IO[bytes], user: str | None, root: Path | None, no_start: bool
 
     FILE comes from `host add`; - is standard input. The command writes /etc/raftsched-host and the systemd unit
     raftsched-host. Without systemd, it prints the command that runs the worker. Repeat it after an upgrade, or with a
-    new file: running commands finish, and secrets.env is kept.
+    new file: running commands finish, and the files of secrets are kept.
 
     \b
     Examples:
@@ -211,10 +211,11 @@ def install(file: IO[bytes], user: str | None, root: Path | None, no_start: bool
             if starts:
                 service.start()
     if as_json:
-        paths = {"unit": str(files.unit), "secrets": str(files.secrets)}
+        paths = {"unit": str(files.unit), "secrets": str(files.secrets), "user_secrets": str(files.user_secrets)}
         click.echo(json.dumps({**paths, "command": files.shell_command(), "started": starts, "checked": bool(grant)}))
         return
-    click.echo(f"wrote {files.directory} and {files.unit}\nPut the commands' secrets in {files.secrets}")
+    click.echo(f"wrote {files.directory} and {files.unit}")
+    click.echo(f"Put a user's secrets in {files.user_secrets / 'USER.env'}, and those for all users in {files.secrets}")
     if starts:
         click.echo(f"{joined.name} runs its jobs as {account.name}. See its log with:\n  journalctl -u {service.NAME}")
     else:

@@ -12,7 +12,7 @@ from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.common import system
 
 NAME = "raftsched-host"
-# Cron has no limit. This one stays within the usual 1,024 file descriptors, of which each command takes two.
+# Cron has no limit. This one stays within the usual 1,024 file descriptors, of which each command takes three.
 _CONCURRENCY = 250
 _PROGRAM = (sys.executable, "-P", "-m", "raftsched")
 
@@ -43,7 +43,10 @@ RestartSec=2
 [Install]
 WantedBy=multi-user.target
 """
-_SECRETS = "# NAME=VALUE lines for every command on this host. The values are masked in the commands' output.\n"
+_SECRETS = """\
+# NAME=VALUE lines for the commands of EVERY user. The values are masked in the commands' output.
+# Put the secrets of one user in users/USER.env.
+"""
 
 
 class Service:
@@ -55,6 +58,7 @@ class Service:
         self.directory = root / "etc" / NAME
         self.unit = root / "etc" / "systemd" / "system" / f"{NAME}.service"
         self.secrets = self.directory / "secrets.env"
+        self.user_secrets = self.directory / "users"
         self._state = root / "var" / "lib" / NAME
         self._token = self.directory / "token"
 
@@ -64,9 +68,12 @@ class Service:
         return found[1] if found else None
 
     def check(self, account: system.Account) -> None:
-        """Raises Failure if the worker could not start, so that a restart does not replace a working one."""
+        """Raises Failure if the worker could not start, so that a restart does not replace a working one.
+
+        Logs a warning about each environment file with a bad line.
+        """
         try:
-            EnvFiles([self.secrets] if self.secrets.exists() else [])
+            EnvFiles([self.secrets] if self.secrets.exists() else [], self.user_secrets).check()
         except BadEnvFile as error:
             raise Failure(str(error), exit_code=USAGE, advice="correct the file, and repeat this command") from None
         if system.own_account().uid == 0 and account.uid != 0 and not _can_run_worker(account):
@@ -88,6 +95,9 @@ class Service:
             with replacing(self.secrets, SECRET) as write:
                 write(_SECRETS)
         system.give_to(account, str(self.secrets))
+        self.user_secrets.mkdir(mode=0o700, exist_ok=True)
+        self.user_secrets.chmod(0o700)
+        system.give_to(account, str(self.user_secrets))
         system.give_directories_to(account, self._state)
         command = " ".join(_unit_word(word).replace("$", "$$") for word in self._command("--drain-in-background"))
         variable = _unit_word(f"RAFTSCHED_TOKEN_FILE={self._token}")
@@ -107,7 +117,7 @@ class Service:
             *("worker", "--shell", f"--name={host.name}"),
             *(f"--queue={queue}" for queue in host.queues),
             *(f"--node={node}" for node in host.nodes),
-            *(f"--env-file={self.secrets}", f"--state-dir={self._state}"),
+            *(f"--env-file={self.secrets}", f"--user-env-dir={self.user_secrets}", f"--state-dir={self._state}"),
             *(f"--concurrency={_CONCURRENCY}", "--grace=365d", *further),
         ]
 

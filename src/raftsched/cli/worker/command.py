@@ -58,6 +58,12 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
     help="With --shell: NAME=VALUE lines for every command, masked in its output; repeat for several.",
 )
 @click.option(
+    "--user-env-dir",
+    type=HomePath(path_type=Path),
+    metavar="DIRECTORY",
+    help="With --shell: a directory in which USER.env is an --env-file for the commands of that user only.",
+)
+@click.option(
     "--state-dir",
     type=HomePath(path_type=Path),
     metavar="DIRECTORY",
@@ -140,6 +146,7 @@ def worker(
     application: str | None,
     shell: bool,
     env_files: tuple[Path, ...],
+    user_env_dir: Path | None,
     state_dir: Path | None,
     drain_in_background: bool,
     url: str | None,
@@ -171,7 +178,7 @@ def worker(
     users.
 
     A shell job's payload is {"command": "df -h", "stdin": "", "env": {}, "user": null}. The command runs with $SHELL -c
-    (or /bin/sh), in the user's home and with cron's minimal environment. Its output becomes the execution's result. A
+    (or /bin/sh), in the user's home and with the environment of cron. Its output becomes the execution's result. A
     non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
     kills the command and all its descendants. See docs/shell-workers.md.
 
@@ -195,8 +202,9 @@ def worker(
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
         if url is None and (handlers or headers or timeout_ms is not None):
             raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
-        if not shell and (env_files or state_dir or drain_in_background):
-            raise Failure("--env-file, --state-dir and --drain-in-background go with --shell", exit_code=USAGE)
+        if not shell and (env_files or user_env_dir or state_dir or drain_in_background):
+            options = "--env-file, --user-env-dir, --state-dir and --drain-in-background"
+            raise Failure(f"{options} go with --shell", exit_code=USAGE)
         if reload and not application:
             raise Failure("--reload goes with MODULE:APP", exit_code=USAGE)
         if (max_jobs_per_process or max_memory) and not application:
@@ -217,7 +225,7 @@ def worker(
         if url is not None:
             app = _http_worker(connection, url, handlers, headers, timeout_ms)
         else:
-            app = _shell_worker(connection, env_files, state_dir) if shell else _load(application or "")
+            app = _shell_worker(connection, env_files, user_env_dir, state_dir) if shell else _load(application or "")
         if drain_in_background:
             continue_in_child(app)
         if trace:
@@ -290,11 +298,15 @@ def _load(application: str) -> Worker:
     return app
 
 
-def _shell_worker(connection: Connection, env_files: tuple[Path, ...], state_dir: Path | None) -> Worker:
+def _shell_worker(
+    connection: Connection, env_files: tuple[Path, ...], user_env_dir: Path | None, state_dir: Path | None
+) -> Worker:
+    if user_env_dir and not os.path.isdir(user_env_dir):
+        raise Failure(f"--user-env-dir: {user_env_dir} is not a directory", exit_code=USAGE)
     # Each fork is followed at once by exec, so gRPC's fork support is not needed, and would only log warnings.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     try:
-        return ShellWorker(connection.addresses, EnvFiles(env_files), state_dir or default_directory())
+        return ShellWorker(connection.addresses, EnvFiles(env_files, user_env_dir), state_dir or default_directory())
     except BadEnvFile as error:
         raise Failure(f"--env-file: {error}", exit_code=USAGE) from None
 

@@ -1,14 +1,15 @@
-"""The files of `--env-file`: parses them, rereads them for each command, and decides which values to mask.
+"""The files of `--env-file` and `--user-env-dir`: parses and rereads them, and decides which values to mask.
 
 No error or log line shows anything of a file's text, since even a malformed line may be a secret.
 """
 
+import contextlib
 import logging
 import os
 import re
 import stat
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
@@ -19,12 +20,13 @@ from raftsched.common.saved_text import decode_text
 log = logging.getLogger("raftsched.cli.env_files")
 
 _FILE_MAX_BYTES = 1 << 20
-# Earlier values stay masked after a rotation, up to this number.
+# Earlier values stay masked after a rotation, up to this number for each file.
 _MAX_RETIRED_SECRETS = 100
 
 _BLANK = r"[^\S\n]*"
 _NO_ASSIGNMENT = re.compile(rf"{_BLANK}(?:[#;].*)?\n")
-_NAME = re.compile(rf"{_BLANK}(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*){_BLANK}=")
+_FIRST_WORD = re.compile(rf"{_BLANK}(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)")
+_NAME = re.compile(rf"{_FIRST_WORD.pattern}{_BLANK}=")
 _QUOTED_PART = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*+)"|\\(['"])""", re.DOTALL)
 _QUOTED_VALUE = re.compile(
     rf"{_BLANK}(?P<parts>(?:{_QUOTED_PART.pattern})++)(?:[^\S\n]+(?:#[^\n]*)?)?\n",
@@ -46,59 +48,131 @@ _PASSWORDS = (
 
 
 class BadEnvFile(Exception):
-    """An environment file cannot be read or parsed. The message names the file and the line."""
+    """An environment file cannot be read. The message names the file."""
 
 
 @dataclass(frozen=True)
 class Variables:
-    """The variables for one command, and the byte strings to mask in its output."""
+    """The variables for one command, and the byte strings to mask in its output.
+
+    `problems` has a message for each of their files that is faulty.
+    """
 
     values: dict[str, str]
     secrets: tuple[bytes, ...]
+    problems: tuple[str, ...] = ()
 
     def mask(self, text: str) -> str:
         masked = masking.StreamMask(self.secrets).feed(_encoded(text), is_last=True)
         return masked.decode(errors="replace")
 
 
+class _File:
+    """What is known of one file. Only `refresh` changes it."""
+
+    def __init__(self, path: Path, *, is_of_user: bool = False) -> None:
+        self.path = path
+        self._is_of_user = is_of_user
+        # The text that was parsed last, its variables, and a message about its bad lines.
+        self._content = b""
+        self.values: dict[str, str] = {}
+        self._bad_lines = ""
+        # The written forms of each secret that the file has or had, with the current secrets last.
+        self.forms: dict[str, set[bytes]] = {}
+        # Why the file or some of its lines cannot be used; empty if all is well.
+        self.problem = ""
+        self.is_public = False
+
+    def refresh(self) -> bool:
+        """Reads the file again, and returns whether it could. Otherwise the earlier values stay."""
+        try:
+            content, self.is_public = self._read()
+        except (OSError, ValueError) as error:
+            self.problem = f"{self.path}: {error.strerror if isinstance(error, OSError) else error}"
+            return False
+        if content != self._content:
+            self._content = content
+            assignments, errors = parse(content, self.values)
+            self.values = dict(assignments)
+            more = f"; {len(errors):,} lines are skipped" if len(errors) > 1 else "; the line is skipped"
+            self._bad_lines = f"{self.path}: {errors[0]}{more}" if errors else ""
+            current = {secret: masking.written_forms(secret) for one in assignments for secret in secrets_in(*one)}
+            retired = [item for item in self.forms.items() if item[0] not in current]
+            self.forms = dict(retired[-_MAX_RETIRED_SECRETS:]) | current
+        self.problem = self._bad_lines
+        return True
+
+    def _read(self) -> tuple[bytes, bool]:
+        """Returns the content, and whether all users may read it. Raises OSError and ValueError."""
+        try:
+            mode = os.stat(self.path).st_mode
+        except FileNotFoundError:
+            if self._is_of_user:
+                return b"", False
+            raise
+        if not stat.S_ISREG(mode):
+            raise ValueError("not a regular file, which could be read again for each command")
+        with self.path.open("rb") as file:
+            content = file.read(_FILE_MAX_BYTES + 1)
+        if len(content) > _FILE_MAX_BYTES:
+            raise ValueError("larger than 1 MiB")
+        is_shielded = self._is_of_user and not os.stat(self.path.parent).st_mode & stat.S_IXOTH
+        return content, bool(mode & stat.S_IROTH) and not is_shielded
+
+
 class EnvFiles:
-    """A worker's environment files; a later one overrides an earlier one. The constructor raises BadEnvFile."""
+    """A worker's environment files. A later one overrides an earlier one, and USER.env in `user_directory` all.
 
-    def __init__(self, paths: Sequence[Path]) -> None:
-        self.paths = [path.absolute() for path in paths]
+    The constructor raises BadEnvFile if one of `paths` cannot be read. A bad line is no reason for that.
+    """
+
+    def __init__(self, paths: Sequence[Path] = (), user_directory: Path | None = None) -> None:
+        self._shared = [_File(path.absolute()) for path in paths]
+        self._user_directory = user_directory.absolute() if user_directory else None
+        # Guards the files, and the two fields below.
         self._lock = threading.Lock()
-        # The last valid assignments of each file, and the last warning about it.
-        self._assignments: dict[Path, list[tuple[str, str]]] = {}
+        self._of_users: dict[str, _File] = {}
+        # The last warning that was logged about each file.
         self._warnings: dict[Path, str] = {}
-        # The written forms of each secret that the files have or had, with the current secrets last.
-        self._forms: dict[str, set[bytes]] = {}
-        for path in self.paths:
-            self._assignments[path] = _read(path)[0]
-        self._latest = self._combined()
+        for file in self._shared:
+            if not file.refresh():
+                raise BadEnvFile(file.problem)
 
-    def read(self) -> Variables:
-        """Returns what the files say now. A file that has become invalid keeps its earlier values, with a warning."""
+    def read(self, user: str = "") -> Variables:
+        """Returns what the files say now for a command of `user`. Logs each new problem."""
         with self._lock:
-            before = dict(self._assignments)
-            for path in self.paths:
-                try:
-                    self._assignments[path], is_public = _read(path)
-                    warning = f"every user can read {path}; run: chmod o= {path}" if is_public else ""
-                except BadEnvFile as error:
-                    warning = f"the file's earlier values stay in use: {error}"
-                if warning and warning != self._warnings.get(path):
-                    log.warning("%s", warning)
-                self._warnings[path] = warning
-            if self._assignments != before:
-                self._latest = self._combined()
-            return self._latest
+            files = [*self._shared, *self._files_of([user])]
+            self._refresh(files)
+            return Variables(
+                {name: value for file in files for name, value in file.values.items()},
+                tuple({form for file in files for forms in file.forms.values() for form in forms}),
+                tuple(file.problem for file in files if file.problem),
+            )
 
-    def _combined(self) -> Variables:
-        assignments = [one for path in self.paths for one in self._assignments[path]]
-        current = {secret: masking.written_forms(secret) for one in assignments for secret in secrets_in(*one)}
-        retired = [item for item in self._forms.items() if item[0] not in current]
-        self._forms = dict(retired[-_MAX_RETIRED_SECRETS:]) | current
-        return Variables(dict(assignments), tuple({form for forms in self._forms.values() for form in forms}))
+    def check(self) -> None:
+        """Logs each new problem of any file."""
+        users = []
+        if self._user_directory is not None:
+            # If the directory is not readable, each command reports that.
+            with contextlib.suppress(OSError):
+                users = [path.stem for path in self._user_directory.glob("[!.]*.env")]
+        with self._lock:
+            self._refresh([*self._shared, *self._files_of(users)])
+
+    def _files_of(self, users: Sequence[str]) -> Iterator[_File]:
+        for user in users:
+            # Only a slash could lead out of the directory, since the suffix makes an ordinary name of "..".
+            if self._user_directory is not None and user and "/" not in user:
+                yield self._of_users.setdefault(user, _File(self._user_directory / f"{user}.env", is_of_user=True))
+
+    def _refresh(self, files: Sequence[_File]) -> None:
+        for file in files:
+            warning = file.problem if file.refresh() else f"the file's earlier values stay in use: {file.problem}"
+            if not warning and file.is_public:
+                warning = f"every user can read {file.path}; run: chmod o= {file.path}"
+            if warning and warning != self._warnings.get(file.path):
+                log.warning("%s", warning)
+            self._warnings[file.path] = warning
 
 
 def secrets_in(name: str, value: str) -> Iterator[str]:
@@ -114,21 +188,26 @@ def secrets_in(name: str, value: str) -> Iterator[str]:
         yield from (text for text in (password, unquote(password)) if not _SWITCH.fullmatch(text))
 
 
-def parse(content: bytes) -> list[tuple[str, str]]:
-    """Returns the assignments of a file, in order. Raises ValueError, which names the line."""
+def parse(content: bytes, earlier: Mapping[str, str]) -> tuple[list[tuple[str, str]], list[str]]:
+    """Returns the assignments of a file in order, and an error for each bad line.
+
+    If no valid line sets the variable of a bad line, the variable keeps its value from `earlier`.
+    """
     text = re.sub(r"\r\n?", "\n", decode_text(content)) + "\n"
-    assignments, position = [], 0
+    kept, assignments, errors = {}, [], []
+    position, number = 0, 1
     while position < len(text):
-        if skipped := _NO_ASSIGNMENT.match(text, position):
-            position = skipped.end()
-            continue
-        try:
-            name, value, position = _assignment_at(text, position)
-        except ValueError as error:
-            number = text.count("\n", 0, position) + 1
-            raise ValueError(f"line {number}: {error}") from None
-        assignments.append((name, value))
-    return assignments
+        end = text.index("\n", position) + 1
+        if not _NO_ASSIGNMENT.match(text, position):
+            try:
+                name, value, end = _assignment_at(text, position)
+                assignments.append((name, value))
+            except ValueError as error:
+                errors.append(f"line {number}: {error}")
+                if (word := _FIRST_WORD.match(text, position)) and word[1] in earlier:
+                    kept[word[1]] = earlier[word[1]]
+        position, number = end, number + text.count("\n", position, end)
+    return [*kept.items(), *assignments], errors
 
 
 def _assignment_at(text: str, position: int) -> tuple[str, str, int]:
@@ -151,23 +230,6 @@ def _assignment_at(text: str, position: int) -> tuple[str, str, int]:
     if "\0" in value:
         raise ValueError("a value cannot contain a NUL character")
     return name[1], value, end
-
-
-def _read(path: Path) -> tuple[list[tuple[str, str]], bool]:
-    """Returns the file's assignments, and whether all users may read it. Raises BadEnvFile."""
-    try:
-        mode = os.stat(path).st_mode
-        if not stat.S_ISREG(mode):
-            raise ValueError("not a regular file, which could be read again for each command")
-        with path.open("rb") as file:
-            content = file.read(_FILE_MAX_BYTES + 1)
-        if len(content) > _FILE_MAX_BYTES:
-            raise ValueError("larger than 1 MiB")
-        return parse(content), bool(mode & stat.S_IROTH)
-    except OSError as error:
-        raise BadEnvFile(f"{path}: {error.strerror}") from None
-    except ValueError as error:
-        raise BadEnvFile(f"{path}: {error}") from None
 
 
 def _encoded(text: str) -> bytes:

@@ -6,8 +6,8 @@ import logging
 import math
 import time
 
-from raftsched.cli.worker.env_files import Variables
-from raftsched.cli.worker.shell_payload import read_payload
+from raftsched.cli.worker.env_files import EnvFiles, Variables
+from raftsched.cli.worker.shell_payload import HARMLESS_STATUS_VARIABLE, REPORT_STDERR_VARIABLE, read_payload
 from raftsched.cli.worker.shell_process import (
     KEPT_HEAD_BYTES,
     KEPT_TAIL_BYTES,
@@ -17,30 +17,36 @@ from raftsched.cli.worker.shell_process import (
     account_for,
     run_command,
 )
+from raftsched.cli.worker.terminal_text import plain_text, telling_part
 from raftsched.client import Context, PlainFailure
 from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.transport.token import SHELL_JOB_VARIABLE
 from raftsched.client.worker.leases import stop_by_s
+from raftsched.common import masking
 
 log = logging.getLogger("raftsched.cli.shell_handler")
 
 # A worker that is running notices the end of a lease or a run timeout within this time, and cancels the handler.
 _WORKER_NOTICES_S = 2.0
+_WARNING_CHARACTERS = 300
 
 
-async def run_shell(context: Context, payload: bytes, variables: Variables, record: int | None) -> bytes:
-    """Runs the command and returns its output. A non-zero exit status fails the attempt with the end of the output.
+async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, record: int | None) -> bytes:
+    """Runs the command and returns its output. A non-zero exit status fails the attempt, unless it is harmless.
 
-    `variables` come from the worker's environment files. `record` is the descriptor of the session's record.
+    `record` is the descriptor of the session's record.
     """
     try:
         shell = read_payload(payload)
         account = account_for(shell.user)
     except (ValueError, UserRefused) as error:
         raise PlainFailure(str(error), permanent=True) from error
+    variables = await asyncio.to_thread(env_files.read, account.name)
     about = {"execution": context.execution_id, "job": context.job_id, "attempt": context.attempt, "user": account.name}
     log.info("shell command begins", extra={**about, "command": variables.mask(shell.command)})
     given = variables.values | shell.env
+    for setting in (REPORT_STDERR_VARIABLE, HARMLESS_STATUS_VARIABLE):
+        given.pop(setting, None)
     environment = {
         **given,
         **{name.upper(): value for name, value in context.trace_headers.items()},
@@ -65,6 +71,7 @@ async def run_shell(context: Context, payload: bytes, variables: Variables, reco
             on_output=recorder.write,
             on_gap=recorder.skip,
             secrets=variables.secrets,
+            separates_stderr=shell.reports_stderr,
             limits=Limits(lambda: stop_by_s(context), time.monotonic() + left_s + _WORKER_NOTICES_S, record),
         )
     except CommandStopped as stopped:
@@ -76,9 +83,23 @@ async def run_shell(context: Context, payload: bytes, variables: Variables, reco
         raise PlainFailure(f"the command could not be started: {variables.mask(str(error))}") from None
     about |= {"status": end.status, "output_bytes": end.output_bytes}
     log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
-    if end.status != 0:
+    if end.status != 0 and end.status not in shell.harmless_statuses:
         raise PlainFailure(end.describe())
+    if warning := _warning(end.stderr_tail, variables):
+        context.open_notes().warning = warning
     return end.result()
+
+
+def _warning(stderr_tail: bytes | None, variables: Variables) -> str:
+    """Returns what a successful run has to report: its standard error, and then its faulty environment files."""
+    problems = "\n".join(variables.problems)
+    if stderr_tail is None:
+        return problems[:_WARNING_CHARACTERS]
+    # Removing escape sequences may join the parts of a secret, so the text is masked again.
+    text = masking.mask(variables.mask(plain_text(stderr_tail.decode(errors="replace"))))
+    room = max(_WARNING_CHARACTERS - len(problems) - bool(problems), _WARNING_CHARACTERS // 3)
+    told = telling_part(text, room) or "the command wrote to standard error"
+    return f"{told}\n{problems}".rstrip()[:_WARNING_CHARACTERS]
 
 
 class _Recorder:

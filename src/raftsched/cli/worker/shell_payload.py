@@ -5,24 +5,32 @@ means the worker's own user).
 """
 
 import json
+import re
 from dataclasses import dataclass, field
 from typing import Any
 
 from raftsched.model.spelling import similar_keys
 
 SHELL_HANDLER = "shell.run"
+# Variables of `env` that are settings for the worker, and that the command does not get. They are not keys of the
+# payload, because workers of release 0.6.0 refuse unknown keys.
+REPORT_STDERR_VARIABLE = "RAFTSCHED_REPORT_STDERR"
+HARMLESS_STATUS_VARIABLE = "RAFTSCHED_HARMLESS_STATUS"
 
 _KEYS = ("command", "stdin", "env", "user")
+_STATUS = re.compile(r" *[0-9]{1,3} *")
 
 
 @dataclass(frozen=True)
 class ShellPayload:
-    """A command with its input, environment and user."""
+    """A command with its input, environment and user. `env` includes the variables of the last two fields."""
 
     command: str
     stdin: str = ""
     env: dict[str, str] = field(default_factory=dict)
     user: str | None = None
+    reports_stderr: bool = False
+    harmless_statuses: frozenset[int] = frozenset()
 
 
 class InvalidPayload(ValueError):
@@ -72,9 +80,19 @@ def read_payload(payload: bytes) -> ShellPayload:
         _check_argument(user, "user")
     if env is not None and not isinstance(env, dict):
         raise InvalidPayload('env must map variable names to strings, as in {"LANG": "C"}', "env")
-    return ShellPayload(
-        command, stdin or "", {name: _variable(name, value) for name, value in (env or {}).items()}, user
-    )
+    variables = {name: _variable(name, value) for name, value in (env or {}).items()}
+    if (reports := variables.get(REPORT_STDERR_VARIABLE, "")) not in ("", "0", "1"):
+        raise InvalidPayload(f"{REPORT_STDERR_VARIABLE} must be 1 or 0", "env", REPORT_STDERR_VARIABLE)
+    harmless = _statuses(variables.get(HARMLESS_STATUS_VARIABLE, ""))
+    return ShellPayload(command, stdin or "", variables, user, reports == "1", harmless)
+
+
+def _statuses(text: str) -> frozenset[int]:
+    words = text.split(",") if text else []
+    if not all(_STATUS.fullmatch(word) and 1 <= int(word) <= 255 for word in words):
+        message = f"{HARMLESS_STATUS_VARIABLE} must list exit statuses from 1 to 255, as in 1,24"
+        raise InvalidPayload(message, "env", HARMLESS_STATUS_VARIABLE)
+    return frozenset(map(int, words))
 
 
 def _variable(name: str, value: Any) -> str:

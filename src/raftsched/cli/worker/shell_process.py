@@ -1,4 +1,4 @@
-"""Runs one shell command the way cron does: as a given user, in that user's home, with cron's minimal environment.
+"""Runs one shell command the way cron does: as a given user, in that user's home, with cron's environment.
 
 A supervisor process (supervisor.py) starts the command, so that it can be stopped together with everything it started,
 even without the worker.
@@ -17,12 +17,13 @@ import sys
 import tempfile
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Self
 
+from raftsched.cli.worker import pam_files
 from raftsched.cli.worker.terminal_text import plain_text
 from raftsched.client.attempt.attempt_output import CONTINUATION_BYTES
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
@@ -53,9 +54,13 @@ _SMALL_CHUNK_BYTES = 4_096
 _MASKING_PAUSE_FACTOR = 10
 # If masking falls further behind than this, output is skipped. The margin is for what is left out after a gap.
 _MAX_UNMASKED_BYTES = KEPT_TAIL_BYTES + 2 * masking.LONGEST_SECRET
+# How much of the end of a separate standard error is kept for a warning.
+_STDERR_TAIL_BYTES = 16 * 1024
+# The numbers of a command's output streams. Unless standard error is separate, all output is in the first.
+_STDOUT, _STDERR = range(2)
 
 _DEFAULT_SHELL = "/bin/sh"
-# The PATH that Debian's cron inherits from systemd and passes to commands.
+# The PATH of a systemd service. It includes the /usr/bin:/bin that Debian's cron gives to commands.
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -88,12 +93,14 @@ class CommandResult:
     """The result of a command.
 
     `status` is the exit status, or the negated number of the signal that killed it. `kept_output` is the last
-    MAX_SMALL_RESULT_BYTES of the output, and `output_bytes` is its full length.
+    MAX_SMALL_RESULT_BYTES of the output, and `output_bytes` is its full length. `stderr_tail` is the masked end of
+    a separate standard error, or None if the command wrote nothing but whitespace there.
     """
 
     status: int
     kept_output: bytes
     output_bytes: int
+    stderr_tail: bytes | None = None
 
     @property
     def output_tail(self) -> bytes:
@@ -155,29 +162,32 @@ async def run_command(
     on_output: Callable[[bytes], None] = lambda _chunk: None,
     on_gap: Callable[[int], None] = lambda _size_bytes: None,
     secrets: Sequence[bytes] = (),
+    separates_stderr: bool = False,
     limits: Limits = _NO_LIMITS,
 ) -> CommandResult:
     """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
     `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
     `on_output` is called with chunks of output, and with b"" at the end. Of a flood, it is sure to get only both
-    ends, and `on_gap` is called with the size of each part that is skipped. `secrets` are masked in all output.
+    ends, and `on_gap` is called with the size of each part that is skipped. `secrets` are masked in all output. With
+    `separates_stderr`, standard error has its own pipe, so the order between the two streams is not exact.
 
     If the calling task is cancelled, all the command's descendants get SIGTERM, and SIGKILL after STOP_GRACE_S or at a
     second cancellation. The call ends only when they are gone. Raises CommandStopped at one of the `limits`.
     """
-    variables = {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
+    variables, resources = await asyncio.to_thread(lambda: (pam_files.variables(), pam_files.resource_limits(account)))
+    variables |= {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
     variables.update(environment or {})
     variables.update(LOGNAME=account.name, USER=account.name)
     home = variables["HOME"]
     has_home = await asyncio.to_thread(os.path.isdir, home)
     place = contextlib.nullcontext(home) if has_home else _empty_directory(account)
-    with place as directory, _Output(on_output, on_gap, secrets) as output:
+    with place as directory, _Output(on_output, on_gap, secrets, separates_stderr) as output:
         process = {"args": [variables["SHELL"], "-c", command], "env": variables, "cwd": directory}
         with _input_file(stdin) as given:
             channel = _start_supervisor(given, output, limits.record)
         supervision = _Supervision(output, limits)
-        running = asyncio.create_task(supervision.run(channel, process | system.switch_to(account)))
+        running = asyncio.create_task(supervision.run(channel, process | system.switch_to(account), resources))
         cancels = 0
         while not running.done():
             try:
@@ -194,20 +204,20 @@ async def run_command(
                 running.exception()
             raise asyncio.CancelledError
         status = running.result()
-    return CommandResult(status, bytes(output.tail), output.seen)
+    return CommandResult(status, bytes(output.tail), output.seen, output.stderr_tail())
 
 
 def _start_supervisor(given: IO[bytes], output: "_Output", record: int | None) -> socket.socket:
     """Starts a supervisor, and returns the socket to it. The command travels there, since arguments are public."""
     ours, theirs = socket.socketpair()
-    descriptors = [theirs.fileno(), output.read_end, -1 if record is None else record]
+    descriptors = [theirs.fileno(), output.read_ends[0], -1 if record is None else record, *output.read_ends[1:]]
     with theirs, contextlib.ExitStack() as on_error:
         on_error.enter_context(ours)
         supervisor = subprocess.Popen(
             [sys.executable, "-I", "-S", f"-Xutf8={sys.flags.utf8_mode}", _SUPERVISOR, *map(str, descriptors)],
             stdin=given,
-            stdout=output.write_end,
-            stderr=output.write_end,
+            stdout=output.write_ends[0],
+            stderr=output.write_ends[-1],
             pass_fds=[one for one in descriptors if one >= 0],
             cwd="/",
             start_new_session=True,
@@ -215,7 +225,7 @@ def _start_supervisor(given: IO[bytes], output: "_Output", record: int | None) -
         # asyncio's subprocesses are killed when their transport closes, but a supervisor may outlive the worker.
         threading.Thread(target=supervisor.wait, name="raftsched-supervisor", daemon=True).start()
         on_error.pop_all()
-    output.close_write_end()
+    output.close_write_ends()
     return ours
 
 
@@ -234,11 +244,12 @@ class _Supervision:
         self._stop = {"kill_in_s": kill_in_s}
         self._send()
 
-    async def run(self, channel: socket.socket, process: dict[str, Any]) -> int:
+    async def run(self, channel: socket.socket, process: dict[str, Any], resources: pam_files.ResourceLimits) -> int:
         """Returns the shell's exit status. Raises OSError and CommandStopped, as `run_command` does."""
         reader, self._writer = await asyncio.open_connection(sock=channel)
         start = {
             "process": process,
+            "resources": resources,
             "process_table": system.process_table(),
             "boot": system.boot_id(),
             "grace_s": STOP_GRACE_S,
@@ -301,91 +312,123 @@ async def _receive(reader: asyncio.StreamReader) -> Any:
 
 
 class _Output:
-    """A pipe that collects a command's masked output. `tail` keeps its last MAX_SMALL_RESULT_BYTES; `seen` counts all.
+    """The pipes that collect a command's masked output: one for both streams, or one for each.
 
-    The supervisor shares the read end, and discards what a daemon writes after the worker has stopped listening.
+    `tail` keeps the last MAX_SMALL_RESULT_BYTES of the output; `seen` counts all. The supervisor shares the read ends,
+    and discards what a daemon writes after the worker has stopped listening.
 
     Masking is slow with many secrets. So that it slows neither the command nor the event loop, it takes one chunk at a
-    time, pauses, and skips output that the attempt would not keep.
+    time, pauses, and skips output that the attempt would not keep. Each stream has its own mask, so a secret is found
+    even if the other stream interrupts it.
 
-    Invariant: the output that awaits masking is `_head`, then `_dropped` bytes, then `_unmasked`.
+    Invariant: the output that awaits masking is `_head`, then the `_dropped` bytes of each stream, then `_unmasked`.
+    Both queues have pairs of a stream's number and a chunk, in the order of arrival.
     """
 
     def __init__(
-        self, on_output: Callable[[bytes], None], on_gap: Callable[[int], None], secrets: Sequence[bytes]
+        self,
+        on_output: Callable[[bytes], None],
+        on_gap: Callable[[int], None],
+        secrets: Sequence[bytes],
+        separates_stderr: bool,
     ) -> None:
         self._on_output = on_output
         self._on_gap = on_gap
-        self._mask = masking.StreamMask(secrets)
-        self._head = bytearray()
+        self._secrets = secrets
+        streams = (_STDOUT, _STDERR) if separates_stderr else (_STDOUT,)
+        self._masks = [masking.StreamMask(secrets) for _ in streams]
+        self._longest = self._masks[0].longest
+        self._head: deque[tuple[int, bytes]] = deque()
         # How many more bytes go to `_head`, from which nothing is dropped.
-        self._head_room = KEPT_HEAD_BYTES + self._mask.longest + masking.LONGEST_SECRET
-        self._unmasked: deque[bytes] = deque()
-        self._unmasked_bytes = self._dropped = 0
+        self._head_room = KEPT_HEAD_BYTES + self._longest + masking.LONGEST_SECRET
+        self._unmasked: deque[tuple[int, bytes]] = deque()
+        self._unmasked_bytes = 0
+        self._dropped: Counter[int] = Counter()
         # Set during a pause in masking.
         self._pause: asyncio.TimerHandle | None = None
-        self.read_end, self.write_end = os.pipe()
+        pipes = [os.pipe() for _ in streams]
+        self.read_ends, self.write_ends = [pipe[0] for pipe in pipes], [pipe[1] for pipe in pipes]
         self.tail = bytearray()
         self.seen = 0
+        # The unmasked end of a separate standard error, which no flood of standard output displaces; the size of all
+        # of it; and whether any of it was more than whitespace.
+        self._stderr, self._stderr_bytes, self._has_stderr = b"", 0, False
+        # The streams that have not reached EOF. `_ended` is set when the last one does.
+        self._open = set(streams)
         self._ended = asyncio.Event()
 
     def __enter__(self) -> Self:
-        system.set_nonblocking(self.read_end)
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(self.read_end, self._on_readable)
+        for stream, read_end in enumerate(self.read_ends):
+            system.set_nonblocking(read_end)
+            self._loop.add_reader(read_end, self._on_readable, stream)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close_write_end()
-        self._end()
-        os.close(self.read_end)
+        self.close_write_ends()
+        for read_end in self.read_ends:
+            self._loop.remove_reader(read_end)
+            os.close(read_end)
         if self._pause is not None:
             self._pause.cancel()
         while self._head or self._unmasked:
             self._mask_chunk()
-        self._add(self._mask.feed(b"", is_last=True))
+        for mask in self._masks:
+            self._add(mask.feed(b"", is_last=True))
         self._on_output(b"")
 
-    def close_write_end(self) -> None:
-        """Closes this process's copy of the write end, so that EOF arrives once the command's processes have closed
-        theirs.
-        """
-        if self.write_end >= 0:
-            os.close(self.write_end)
-            self.write_end = -1
+    def close_write_ends(self) -> None:
+        """Closes this process's copies, so that EOF arrives once the command's processes have closed theirs."""
+        while self.write_ends:
+            os.close(self.write_ends.pop())
 
     async def wait_for_end(self) -> None:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._ended.wait(), _OUTPUT_GRACE_S)
         # Catch up here, because `__exit__` cannot yield to the event loop.
-        for _ in range((len(self._head) + self._unmasked_bytes) // _CHUNK_BYTES):
+        for _ in range(len(self._head) + len(self._unmasked)):
             self._mask_chunk()
             await asyncio.sleep(0)
 
-    def _on_readable(self) -> None:
+    def stderr_tail(self) -> bytes | None:
+        if not self._has_stderr:
+            return None
+        mask = masking.StreamMask(self._secrets)
+        if self._stderr_bytes > len(self._stderr):
+            mask.skip()
+        return mask.feed(self._stderr, is_last=True)
+
+    def _on_readable(self, stream: int) -> None:
         try:
-            chunk = os.read(self.read_end, _CHUNK_BYTES)
+            chunk = os.read(self.read_ends[stream], _CHUNK_BYTES)
         except BlockingIOError:
             return
         if not chunk:
-            self._end()
+            self._loop.remove_reader(self.read_ends[stream])
+            self._open.remove(stream)
+            if not self._open:
+                self._ended.set()
             return
+        if stream == _STDERR:
+            self._stderr = (self._stderr + chunk)[-_STDERR_TAIL_BYTES - self._longest :]
+            self._stderr_bytes += len(chunk)
+            self._has_stderr |= not chunk.isspace()
         room, self._head_room = self._head_room, max(self._head_room - len(chunk), 0)
-        self._head += chunk[:room]
+        if room:
+            _append(self._head, stream, chunk[:room])
         if len(chunk) > room:
-            self._collect(chunk[room:])
+            self._collect(stream, chunk[room:])
         if self._pause is None:
             self._mask_and_pause()
 
-    def _collect(self, chunk: bytes) -> None:
+    def _collect(self, stream: int, chunk: bytes) -> None:
         """Appends to `_unmasked`, and drops its surplus. A flood passes through here without being copied."""
-        chunks = self._unmasked
         self._unmasked_bytes += len(chunk)
-        chunks.append(chunks.pop() + chunk if chunks and len(chunks[-1]) < _SMALL_CHUNK_BYTES else chunk)
-        while self._unmasked_bytes - len(chunks[0]) >= _MAX_UNMASKED_BYTES + 2 * self._mask.longest:
-            dropped = len(chunks.popleft())
-            self._unmasked_bytes -= dropped
-            self._dropped += dropped
+        _append(self._unmasked, stream, chunk)
+        while self._unmasked_bytes - len(self._unmasked[0][1]) >= _MAX_UNMASKED_BYTES + 2 * self._longest:
+            stream, dropped = self._unmasked.popleft()
+            self._unmasked_bytes -= len(dropped)
+            self._dropped[stream] += len(dropped)
 
     def _mask_and_pause(self) -> None:
         self._pause = None
@@ -396,28 +439,26 @@ class _Output:
             self._pause = self._loop.call_later(pause_s, self._mask_and_pause)
 
     def _mask_chunk(self) -> None:
-        chunk = bytes(self._head[:_CHUNK_BYTES])
-        del self._head[:_CHUNK_BYTES]
-        if not chunk:
-            while self._unmasked and len(chunk) < _CHUNK_BYTES:
-                chunk += self._unmasked.popleft()
+        if not (queue := self._head or self._unmasked):
+            return
+        stream, chunk = queue.popleft()
+        while queue and queue[0][0] == stream and len(chunk) < _CHUNK_BYTES:
+            chunk += queue.popleft()[1]
+        if queue is self._unmasked:
             self._unmasked_bytes -= len(chunk)
             if self._dropped:
                 # The rest of a character belongs to the gap.
                 whole = chunk[:3].lstrip(CONTINUATION_BYTES) + chunk[3:]
-                self._skip(self._dropped + len(chunk) - len(whole) + self._mask.skip())
-                chunk, self._dropped = whole, 0
-        self._add(self._mask.feed(chunk))
+                gaps = [size + self._masks[one].skip() for one, size in self._dropped.items()]
+                self._skip(sum(gaps) + len(chunk) - len(whole))
+                self._dropped.clear()
+                chunk = whole
+        self._add(self._masks[stream].feed(chunk))
 
     def _skip(self, gap_bytes: int) -> None:
         self.seen += gap_bytes
         self.tail.clear()
         self._on_gap(gap_bytes)
-
-    def _end(self) -> None:
-        if not self._ended.is_set():
-            self._ended.set()
-            self._loop.remove_reader(self.read_end)
 
     def _add(self, chunk: bytes) -> None:
         if chunk:
@@ -425,6 +466,12 @@ class _Output:
             self.seen += len(chunk)
             self.tail += chunk
             del self.tail[:-MAX_SMALL_RESULT_BYTES]
+
+
+def _append(queue: deque[tuple[int, bytes]], stream: int, chunk: bytes) -> None:
+    if queue and queue[-1][0] == stream and len(queue[-1][1]) < _SMALL_CHUNK_BYTES:
+        chunk = queue.pop()[1] + chunk
+    queue.append((stream, chunk))
 
 
 @contextlib.contextmanager

@@ -16,6 +16,8 @@ log = logging.getLogger("raftsched.cli.shell_worker")
 
 # Each shell command is a process, so the default concurrency is much lower than for coroutines.
 _CONCURRENCY = 10
+# A mistake in an environment file is logged within this time, and not only when the next command runs.
+_CHECK_FILES_EVERY_S = 2.0
 
 
 class ShellWorker(RecordingWorker):
@@ -28,15 +30,20 @@ class ShellWorker(RecordingWorker):
         self.handler(SHELL_HANDLER)(self._run_shell)
 
     async def _run_shell(self, context: Context, payload: bytes) -> bytes:
-        files = self._env_files
-        variables = await asyncio.to_thread(files.read) if files.paths else files.read()
         await self.update_record()
-        return await run_shell(context, payload, variables, self._record.descriptor if self._record else None)
+        return await run_shell(context, payload, self._env_files, self._record.descriptor if self._record else None)
 
     async def _serve(self, signals: bool) -> None:
-        # This logs the warnings about the files at the start.
-        self._env_files.read()
-        await super()._serve(signals)
+        checking = asyncio.create_task(self._keep_checking_files())
+        try:
+            await super()._serve(signals)
+        finally:
+            checking.cancel()
+
+    async def _keep_checking_files(self) -> None:
+        while True:
+            await asyncio.to_thread(self._env_files.check)
+            await asyncio.sleep(_CHECK_FILES_EVERY_S)
 
     def _kind(self) -> Sequence[str]:
         return self.queues

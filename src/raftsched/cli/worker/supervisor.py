@@ -5,9 +5,12 @@ worker is frozen. To start quickly, it imports only the standard library, and th
 supports. On Linux it is a *child subreaper* (see prctl(2)): it inherits its descendants' orphans, so none can leave its
 process tree. Elsewhere it knows only the command's process group.
 
-Its standard input and output are the command's. Its arguments are three file descriptors: a socket to the worker, the
-read end of the output, and the session's record (session_records.py) or -1. The socket carries JSON objects, one on
-each line. All times are those of `time.monotonic`, which processes share.
+Its standard streams are the command's. Its arguments are file descriptors: a socket to the worker, the read end of the
+output, the session's record (session_records.py) or -1, and the read end of standard error if that is separate. The
+socket carries JSON objects, one on each line. All times are those of `time.monotonic`, which processes share.
+
+After an upgrade of the package, a worker of the earlier release starts this program until the worker is restarted. So
+new arguments and keys are optional.
 
 | From | Key | Meaning |
 |---|---|---|
@@ -24,11 +27,13 @@ import contextlib
 import json
 import math
 import os
+import resource
 import select
 import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from typing import Any
 
 # A live worker may renew the lease until the last moment, so SIGTERM cannot come earlier. SIGKILL follows within the
@@ -47,7 +52,7 @@ class _Tree:
     def __init__(self, start: dict[str, Any]) -> None:
         # The directory that lists the processes, or None if only the shell's process group can be tracked.
         self._table: str | None = start["process_table"] if start["process_table"] and _become_subreaper() else None
-        self._shell = subprocess.Popen(**start["process"], stderr=subprocess.STDOUT, start_new_session=True)
+        self._shell = _start_shell(start["process"], *start.get("resources", ({}, None)))
         self.pid = self._shell.pid
         self.status: int | None = None
 
@@ -115,10 +120,10 @@ class _Supervisor:
     Invariant: the session's record stays locked while the shell runs, and after a stop until all descendants are gone.
     """
 
-    def __init__(self, worker: int, output: int, record: int) -> None:
+    def __init__(self, worker: int, output: int, record: int, *stderr: int) -> None:
         self._worker = _Worker(worker)
-        # The worker reads the output for as long as it listens. None once every writer has closed the pipe.
-        self._output: int | None = output
+        # The pipes that still have a writer. The worker reads them for as long as it listens.
+        self._outputs = [output, *stderr]
         self._record = None if record < 0 else record
         # The latest value of each key that the worker has sent.
         self._orders: dict[str, Any] = {}
@@ -148,7 +153,7 @@ class _Supervisor:
             os.close(self._record)
         # A daemon that the command has left behind would get SIGPIPE if nobody read its output.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        while self._output is not None:
+        while self._outputs:
             self._wait(math.inf)
             if tree:
                 tree.reap()
@@ -221,14 +226,14 @@ class _Supervisor:
         """
         poll = select.poll()
         poll.register(self._wakeup, select.POLLIN)
-        if (source := self._output if self._worker.is_gone else self._worker.descriptor) is not None:
+        for source in self._outputs if self._worker.is_gone else [self._worker.descriptor]:
             poll.register(source, select.POLLIN)
         poll.poll(math.ceil(1000 * min(max(until_s - time.monotonic(), 0), 3_600)))
         now_s = time.monotonic()
         _read(self._wakeup)
         self._orders |= self._worker.receive()
-        if self._worker.is_gone and self._output is not None and _read(self._output) == b"":
-            self._output = None
+        if self._worker.is_gone:
+            self._outputs = [pipe for pipe in self._outputs if _read(pipe) != b""]
         return now_s
 
     def _note_running(self, group: int, is_running: bool) -> None:
@@ -242,6 +247,56 @@ class _Supervisor:
                 os.close(os.open(name, os.O_CREAT | os.O_WRONLY, 0o600, dir_fd=self._record))
             else:
                 os.unlink(name, dir_fd=self._record)
+
+
+def _start_shell(
+    process: dict[str, Any], limits: dict[str, list[int | None]], priority: int | None
+) -> "subprocess.Popen[bytes]":
+    """Starts the shell in its home and with its limits; see `ResourceLimits` in pam_files.py. Raises OSError."""
+    directory = process.pop("cwd")
+    # The shell inherits this directory if its user cannot enter HOME.
+    has_fallback = _succeeds(os.chdir, directory)
+    # Only root can raise a hard limit or the priority, so that is done before the switch of user. They are lowered
+    # after it, so that they do not hamper this process.
+    settings = {int(number): _make_room(int(number), *wanted) for number, wanted in limits.items()}
+    if priority is not None and priority < os.getpriority(os.PRIO_PROCESS, 0):
+        _succeeds(os.setpriority, os.PRIO_PROCESS, 0, priority)
+
+    def prepare_as_user() -> None:
+        # On NFS, the user may be able to enter a home that root cannot.
+        if not _succeeds(os.chdir, os.path.join("/", process["env"]["HOME"])) and not has_fallback:
+            os.chdir(directory)
+        if priority is not None:
+            _succeeds(os.setpriority, os.PRIO_PROCESS, 0, priority)
+        for number, pair in settings.items():
+            _succeeds(resource.setrlimit, number, pair)
+
+    try:
+        return subprocess.Popen(**process, preexec_fn=prepare_as_user, start_new_session=True)
+    except subprocess.SubprocessError:
+        raise OSError(f"its user cannot enter the directory {directory}") from None
+    finally:
+        os.chdir("/")
+
+
+def _make_room(number: int, soft: int | None, hard: int | None) -> tuple[int, int]:
+    """Raises this process's hard limit to `hard`, if it may. Returns the nearest limits that a child can set."""
+
+    def size(limit: int) -> float:
+        return math.inf if limit == resource.RLIM_INFINITY else limit
+
+    own_soft, own_hard = resource.getrlimit(number)
+    if hard is None or (size(hard) > size(own_hard) and not _succeeds(resource.setrlimit, number, (own_soft, hard))):
+        hard = own_hard
+    return min(own_soft if soft is None else soft, hard, key=size), hard
+
+
+def _succeeds(call: Callable[..., object], *arguments: object) -> bool:
+    try:
+        call(*arguments)
+    except (OSError, ValueError, OverflowError):
+        return False
+    return True
 
 
 def _become_subreaper() -> bool:

@@ -8,12 +8,26 @@ _ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*(?:[@-~]|\Z)|\][^\a\x1b\n]*\a?|[ -/]
 # Moves the cursor to the first column, like a carriage return.
 _FIRST_COLUMN = re.compile(r"\x1b\[[01]?G")
 _BACKSPACES = re.compile(r"(\x08+)")
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
+_TROUBLE = re.compile(r"error|fatal|fail|denied|refused|cannot|can't|could not|no such|no space|not found", re.I)
 
 
 def plain_text(text: str) -> str:
     """Removes escape sequences, and keeps only the last state of a line that was redrawn, such as a progress bar."""
     lines = _ESCAPE.sub("", _FIRST_COLUMN.sub("\r", text)).split("\n")
     return "\n".join(_last_state(line) if "\r" in line or "\b" in line else line for line in lines)
+
+
+def telling_part(text: str, most_characters: int) -> str:
+    """Shortens plain text to the lines around the last one that sounds like an error, or else to the last lines."""
+    lines = [line for line in map(str.strip, _CONTROL.sub("", text).split("\n")) if line]
+    first = next((at for at in reversed(range(len(lines))) if _TROUBLE.search(lines[at])), len(lines) - 1)
+    part = "\n".join(lines[first:])
+    for line in reversed(lines[:first]):
+        if len(line) + len(part) >= most_characters:
+            break
+        part = f"{line}\n{part}"
+    return part if len(part) <= most_characters else part[: most_characters - 1] + "…"
 
 
 def _last_state(line: str) -> str:

@@ -75,8 +75,9 @@ def test_a_host_runs_its_jobs_with_its_secrets_and_no_other_host_reads_them(site
     site.add("db1", tmp_path / "db1.host")
     written = installed(tmp_path / "db1.host", tmp_path)
     private = [tmp_path / "db1.host", *Path(written["secrets"]).parent.iterdir()]
-    assert {stat.S_IMODE(path.stat().st_mode) for path in private} == {0o600}
-    Path(written["secrets"]).write_text("PGPASSWORD=hunter2\nPGPORT=5432\nPLACE=file\n")
+    assert all(stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600) for path in private)
+    Path(written["user_secrets"], f"{own_account().name}.env").write_text("PGPASSWORD=hunter2\n")
+    Path(written["secrets"]).write_text("PGPASSWORD=shared\nPGPORT=5432\nPLACE=file\n")
     payload = {"command": "echo $PGPASSWORD ${#PGPASSWORD} $PGPORT $PLACE", "env": {"PLACE": "payload"}}
     with subprocess.Popen(shlex.split(written["command"]), stderr=subprocess.PIPE) as worker, site.client() as admin:
         try:
@@ -115,11 +116,11 @@ def test_both_commands_can_be_repeated_and_rotate_the_token(site: Site, tmp_path
     assert (secrets.read_text(), secrets.with_name("token").read_text()) == ("A=b\n", f"{last}\n")
 
 
-def test_an_invalid_secrets_file_stops_the_installation(site: Site, tmp_path: Path) -> None:
+def test_a_bad_line_of_secrets_is_a_warning(site: Site, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     site.add("db4", file := tmp_path / "db4.host")
     Path(installed(file, tmp_path)["secrets"]).write_text("A=b\na typo\n")
     done = install(file, tmp_path)
-    assert (done.exit_code, "secrets.env: line 2" in done.output) == (2, True)
+    assert (done.exit_code, "secrets.env: line 2" in caplog.text) == (0, True)
 
 
 @pytest.mark.suite("long")

@@ -41,19 +41,43 @@ def files_with(path: Path, text: str) -> EnvFiles:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_a_file_is_read_however_it_was_saved(encoding: str, line_end: str) -> None:
-    assert dict(parse(SAMPLE.strip().replace("\n", line_end).encode(encoding))) == VALUES
+    assert parse(SAMPLE.strip().replace("\n", line_end).encode(encoding), {}) == (list(VALUES.items()), [])
 
 
 @given(st.text("a '\"\\#$\n;é"))
 def test_a_value_that_is_quoted_for_a_shell_is_read_back(value: str) -> None:
-    assert parse(f"NAME={shlex.quote(value)}".encode()) == [("NAME", value)]
+    assert parse(f"NAME={shlex.quote(value)}".encode(), {}) == ([("NAME", value)], [])
 
 
 @pytest.mark.parametrize("line", ["canary", "A='canary", 'A="x" canary', r"A=canary\x", "canary-1=x", "A=canary\0"])
-def test_an_error_names_the_line_and_shows_nothing_of_it(tmp_path: Path, line: str) -> None:
-    with pytest.raises(BadEnvFile, match="env: line 2: ") as raised:
-        files_with(tmp_path / "env", f"FIRST=1\n{line}\n")
-    assert "canary" not in str(raised.value).removeprefix(str(tmp_path))
+def test_a_bad_line_is_skipped_and_named_but_not_quoted(tmp_path: Path, line: str) -> None:
+    variables = files_with(tmp_path / "env", f"A='1\n'\n{line}\nB='2'").read()
+    assert variables.values == {"A": "1\n", "B": "2"}
+    (problem,) = variables.problems
+    assert problem.startswith(f"{tmp_path}/env: line 3: ")
+    assert "canary" not in problem.removeprefix(str(tmp_path))
+
+
+def test_a_shared_file_must_exist_at_the_start_and_keeps_its_values_later(tmp_path: Path) -> None:
+    files = files_with(path := tmp_path / "env", "A=1")
+    path.unlink()
+    assert (files.read().values, files.read().problems) == ({"A": "1"}, (f"{path}: No such file or directory",))
+    with pytest.raises(BadEnvFile, match="No such file"):
+        EnvFiles([path])
+
+
+def test_a_users_file_reaches_only_that_user(tmp_path: Path) -> None:
+    (users := tmp_path / "users").mkdir(0o700)
+    (tmp_path / "all").write_text("A=for-all\nB=1")
+    (tmp_path / "outside.env").write_text("A=outside")
+    (users / "ann.env").write_text("A=for-ann\na typo")
+    files = EnvFiles([tmp_path / "all"], users)
+    ann = files.read("ann")
+    assert (ann.values, ann.mask("for-ann for-all"), len(ann.problems)) == ({"A": "for-ann", "B": "1"}, "*** ***", 1)
+    for other in map(files.read, ("bob", "..", "../outside", str(tmp_path / "outside"))):
+        assert (other.values["A"], other.mask("for-ann"), other.problems) == ("for-all", "for-ann", ())
+    (users / "ann.env").unlink()
+    assert files.read("ann").values["A"] == "for-all"
 
 
 @pytest.mark.parametrize(
@@ -78,8 +102,8 @@ def test_a_change_takes_effect_unless_it_is_invalid(tmp_path: Path, caplog: pyte
     assert not caplog.messages
     path.chmod(0o644)
     files.read()
-    path.write_text("A='broken")
-    assert files.read().values == files.read().values == {"A": "current"}
+    path.write_text("A='broken\nB=new")
+    assert files.read().values == files.read().values == {"A": "current", "B": "new"}
     public, invalid = caplog.messages
     assert ("every user can read" in public, "line 1" in invalid) == (True, True)
 

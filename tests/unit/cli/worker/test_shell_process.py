@@ -7,13 +7,15 @@ import math
 import os
 import pwd
 import subprocess
+import sys
+import tempfile
 import time
 from pathlib import Path
 
 import psutil
 import pytest
 
-from raftsched.cli.worker import shell_process
+from raftsched.cli.worker import pam_files, shell_process
 from raftsched.cli.worker.shell_process import (
     OUTPUT_TAIL_BYTES,
     CommandStopped,
@@ -30,8 +32,9 @@ WORK = "echo $$ > pid.new; mv pid.new pid; exec sleep 600"
 
 
 @pytest.fixture
-def account(tmp_path: Path) -> Account:
-    """This process's account, with an empty directory as its home."""
+def account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Account:
+    """This process's account, with an empty directory as its home. The system's files are in `etc` below it."""
+    monkeypatch.setattr(pam_files, "_ETC", tmp_path / "etc")
     own = own_account()
     return Account(own.name, own.uid, own.gid, str(tmp_path))
 
@@ -67,6 +70,43 @@ async def test_crontab_settings_change_the_environment_but_not_the_name(account:
     environment = {"A": "b c", "LOGNAME": "somebody", "USER": "somebody", "PATH": "/nowhere:/usr/bin:/bin"}
     end = await run_command('echo "$A/$LOGNAME/$USER/$PATH"', account=account, environment=environment)
     assert end.output_tail.decode() == f"b c/{account.name}/{account.name}/{environment['PATH']}\n"
+
+
+async def test_a_command_gets_the_systems_variables_and_limits(account: Account, tmp_path: Path) -> None:
+    (etc := tmp_path / "etc").joinpath("security").mkdir(parents=True)
+    (etc / "environment").write_text("A=system\nB=system\nPATH=/nowhere\nUSER=somebody\n")
+    # Not even root can have that many files.
+    lines = ("- nofile 9999999999", "soft nofile 300", "hard cpu 2", "- priority 19")
+    (etc / "security/limits.conf").write_text("".join(f":{account.uid} {line}\n" for line in lines))
+    command = "echo $A $B $PATH $USER; ulimit -Sn; ulimit -St; nice"
+    end = await run_command(command, account=account, environment={"B": "own"})
+    assert end.result().decode().split() == [
+        "system",
+        "own",
+        shell_process.DEFAULT_PATH,
+        account.name,
+        "300",
+        "120",
+        "19",
+    ]
+
+
+async def test_a_secret_is_masked_although_the_other_stream_interrupts_it(account: Account, tmp_path: Path) -> None:
+    command = "printf 'a hun'; printf 'b hun' >&2; until [ -e go ]; do sleep 0.02; done; echo ter2; echo ter2 >&2"
+    chunks: list[bytes] = []
+    running = asyncio.create_task(
+        run_command(command, account=account, secrets=[b"hunter2"], separates_stderr=True, on_output=chunks.append)
+    )
+    await eventually(lambda: len(chunks) == 2)
+    (tmp_path / "go").touch()
+    end = await running
+    assert (sorted(end.result().split()), end.stderr_tail) == ([b"***", b"***", b"a", b"b"], b"b ***\n")
+
+
+async def test_a_flood_of_output_does_not_displace_standard_error(account: Account) -> None:
+    command = "yes | head -c 2000000; echo why >&2; yes | head -c 2000000"
+    end = await run_command(command, account=account, separates_stderr=True)
+    assert (end.stderr_tail, end.output_bytes) == (b"why\n", 4_000_004)
 
 
 async def test_the_shell_of_the_crontab_runs_the_command(account: Account, tmp_path: Path) -> None:
@@ -108,9 +148,10 @@ async def test_a_daemon_left_behind_neither_blocks_the_run_nor_is_killed(account
     os.kill(pid, 9)
 
 
-async def test_a_daemon_left_behind_may_keep_writing(account: Account, tmp_path: Path) -> None:
-    command = "(until [ -e over ]; do sleep 0.05; done; echo line; echo line; touch alive) &"
-    end = await asyncio.wait_for(run_command(command, account=account), DEADLINE_S)
+@pytest.mark.parametrize("separates", [False, True])
+async def test_a_daemon_left_behind_may_keep_writing(account: Account, tmp_path: Path, separates: bool) -> None:
+    command = "(until [ -e over ]; do sleep 0.05; done; echo line; head -c 200000 /dev/zero >&2 && touch alive) &"
+    end = await asyncio.wait_for(run_command(command, account=account, separates_stderr=separates), DEADLINE_S)
     assert end.status == 0
     (tmp_path / "over").touch()
     await eventually((tmp_path / "alive").exists)
@@ -337,6 +378,21 @@ async def test_root_becomes_the_user_with_its_groups_only() -> None:
     assert (nobody.uid, nobody.gid) == (entry.pw_uid, entry.pw_gid)
     end = await run_command("id -u; id -G; echo $LOGNAME", account=nobody, environment={"HOME": "/"})
     assert end.output_tail.decode().split() == [str(entry.pw_uid), str(entry.pw_gid), "nobody"]
+
+
+@pytest.mark.suite("long")
+@pytest.mark.skipif(os.geteuid() != 0, reason="not running as root, which a job under another user needs")
+def test_a_command_enters_a_home_that_root_cannot() -> None:
+    program = (
+        "import asyncio, sys; from raftsched.cli.worker.shell_process import account_for, run_command;"
+        "run = run_command('pwd', account=account_for('nobody'), environment={'HOME': sys.argv[1]});"
+        "print(asyncio.run(run).result().decode())"
+    )
+    # Without these capabilities, root obeys permissions, as on NFS with root_squash.
+    squashed = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"]
+    with tempfile.TemporaryDirectory(dir="/tmp") as home:
+        os.chown(home, pwd.getpwnam("nobody").pw_uid, -1)
+        assert subprocess.check_output([*squashed, sys.executable, "-c", program, home], text=True).strip() == home
 
 
 @pytest.mark.suite("long")

@@ -85,6 +85,15 @@ def test_a_restart_lets_the_command_finish_in_the_background(host: Host) -> None
     until(lambda: not any((host.directory / "sessions").iterdir()), "the worker's end")
 
 
+@pytest.mark.suite("long")
+def test_a_bad_line_is_logged_before_any_command_and_stops_none(host: Host, capfd: pytest.CaptureFixture[str]) -> None:
+    (shared := host.directory / "shared").write_text("a typo")
+    host.start_worker(f"--env-file={shared}", f"--user-env-dir={host.directory}")
+    host.wait_for(host.send("true"), "SUCCEEDED")
+    (host.directory / "ann.env").write_text("A=b\nB=c\\d")
+    until(lambda: "ann.env: line 2" in capfd.readouterr().err, "the warning")
+
+
 def test_pid_1_drains_in_the_foreground(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "getpid", lambda: 1)
     monkeypatch.setattr(system, "fork", lambda: pytest.fail("the exit of PID 1 would kill the child and its commands"))

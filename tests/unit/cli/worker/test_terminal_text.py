@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.cli.worker.shell_process import CommandResult
-from raftsched.cli.worker.terminal_text import plain_text
+from raftsched.cli.worker.terminal_text import plain_text, telling_part
 
 
 @pytest.mark.parametrize(
@@ -19,6 +19,18 @@ from raftsched.cli.worker.terminal_text import plain_text
 )
 def test_plain_text(written: str, plain: str) -> None:
     assert plain_text(written) == plain
+
+
+@pytest.mark.parametrize(
+    ("text", "part"),
+    [
+        ("a\n\n  b\0\n", "a\nb"),
+        ("the first line\nsecond\nthird\n", "second\nthird"),
+        ("begun\nerror: full\ncleaning up\ndone\n", "error: full\ncleanin…"),
+    ],
+)
+def test_a_warning_keeps_the_error_or_else_the_end(text: str, part: str) -> None:
+    assert telling_part(text, 20) == part
 
 
 def test_a_progress_bar_does_not_push_the_cause_out_of_the_error() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.cli.worker import shell_process
-from raftsched.cli.worker.env_files import Variables
+from raftsched.cli.worker.env_files import EnvFiles
 from raftsched.cli.worker.shell_handler import run_shell
 from raftsched.client import Context, Worker
 from raftsched.client.attempt.attempt_output import AttemptOutput
@@ -60,7 +60,7 @@ def shell_worker(cluster: ScriptedCluster) -> Worker:
 
     @worker.handler("shell")
     async def shell(context: Context, command: bytes) -> bytes:
-        return await run_shell(context, b'{"command": "%s"}' % command, Variables({}, ()), None)
+        return await run_shell(context, b'{"command": "%s"}' % command, EnvFiles(), None)
 
     return worker
 
