@@ -46,7 +46,9 @@ class Operator:
         text = PAGE.read_text().split("\n## ")[1]
         for node in NODES:
             text = text.replace(f"10.0.0.{node}", network.addresses[node])
-        self.start_cluster, self.add_host, self.move_crontab = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+        steps = re.findall(r"```sh\n(.*?)```", text.replace("&&\n", "&&"), re.DOTALL)
+        # The step that adds a channel is left out, because these nodes allow no webhook.
+        self.start_cluster, self.add_host, _, self.move_crontab = steps
         (directory / "ssh").write_text(SSH)
         (directory / "ssh").chmod(0o755)
 

@@ -11,11 +11,12 @@ from pathlib import Path
 import click
 
 from raftsched.cli.apply.file_schema import json_schema
+from raftsched.cli.apply.hosts import host_problems
 from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.input_warnings import warn, warn_about_weekdays
 from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
@@ -113,6 +114,8 @@ def apply(
             )
         except RaftschedError as error:
             raise manifest.locate_failure(failure_of(error, connection.addresses)) from error
+        for problem in host_problems(client, jobs):
+            warn(problem)
     read = interpret_times(resources) if dry_run else {}
     if connection.as_json:
         shown = {"read": [{"kind": kind, "name": name, "values": read[kind, name]} for kind, name in read]}

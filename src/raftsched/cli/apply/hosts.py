@@ -1,6 +1,7 @@
-"""Expands a job that is declared with `hosts` into one ordinary job for each host."""
+"""Expands a job that is declared with `hosts` into one ordinary job for each host, and checks those hosts."""
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -8,7 +9,7 @@ from typing import Any
 from raftsched.cli.apply.outline import KeyPath
 from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of
 from raftsched.cli.hosts.labels import DECLARED_AS_LABEL, HOST_LABEL
-from raftsched.client import JobSpec, RaftschedError
+from raftsched.client import JobSpec, RaftschedError, SyncClient
 from raftsched.client.messages.convert import job_message
 from raftsched.inputs.validate import check_queue
 from raftsched.model import errors
@@ -42,6 +43,19 @@ def check_settings(given: dict[str, Any], key_path: KeyPath) -> None:
     for label in (HOST_LABEL, DECLARED_AS_LABEL):
         if label in given.get("labels", ()):
             raise InvalidValue((*key_path, "labels", label), "is set by hosts; remove it, or choose another key")
+
+
+def host_problems(client: SyncClient, jobs: Iterable[JobSpec]) -> list[str]:
+    """Returns a sentence for each host that cannot run its jobs with `hosts`, or nothing if the node does not tell."""
+    by_handler = defaultdict[str, set[str]](set)
+    for job in jobs:
+        if DECLARED_AS_LABEL in job.labels and HOST_LABEL in job.labels:
+            by_handler[job.handler].add(job.queue)
+    problems: list[str] = []
+    with suppress(RaftschedError):
+        for handler, names in by_handler.items():
+            problems += (host.problem for host in client.hosts(sorted(names), handler=handler) if host.problem)
+    return problems
 
 
 def _host(name: str) -> str:

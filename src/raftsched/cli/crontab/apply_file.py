@@ -8,7 +8,7 @@ import os
 import re
 import tempfile
 from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from datetime import datetime, timedelta
 from enum import Enum
 from pathlib import Path
@@ -27,7 +27,7 @@ _HEADER = "# Written by `raftsched crontab import`. Deploy it with: raftsched ap
 _FIRST_KEYS = ("handler", "cron", "time_zone", "queue", "payload")
 
 
-def read_written(path: Path, options: ImportOptions) -> list[ImportedJob]:
+def read_written(path: Path, options: ImportOptions, move_from: str) -> list[ImportedJob]:
     """Returns the crontab's jobs in the file that is about to be overwritten, if it exists.
 
     Raises Failure if the file cannot be written, or if it was not written by an import.
@@ -43,7 +43,8 @@ def read_written(path: Path, options: ImportOptions) -> list[ImportedJob]:
         message = f"--write {path}: the file exists, and no import has written it"
         raise Failure(message, exit_code=USAGE, advice="choose another name, or remove the file")
     jobs = [ImportedJob(one) for one in manifest.resources if isinstance(one, JobSpec)]
-    return jobs if application == options.application else []
+    former = replace(options, queue=move_from or options.queue)
+    return jobs if application in (options.application, former.application) else []
 
 
 def write_plan(path: Path, plan: ImportPlan, namespace: str, *, is_private: bool) -> None:

@@ -11,8 +11,9 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.crontab.apply_file import read_written, write_plan
 from raftsched.cli.crontab.file import DIALECTS, Crontab, Entry, Remark, parse_crontab
 from raftsched.cli.crontab.jobs import ImportOptions, default_source, is_system_crontab, name_notes
+from raftsched.cli.crontab.kept_options import OPTION_NAMES
 from raftsched.cli.crontab.plans import ImportPlan, plan_import
-from raftsched.cli.crontab.report import NEWER_SETTINGS, report_of
+from raftsched.cli.crontab.report import report_of
 from raftsched.cli.crontab.rollout import Mode, Outcome, Rollout
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
@@ -25,12 +26,10 @@ from raftsched.cli.printing.responses import print_response
 from raftsched.client import OverlapPolicy
 from raftsched.common.saved_text import decode_text
 from raftsched.inputs import validate
-from raftsched.model import errors, limits
+from raftsched.model import errors
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
-# Long enough for a reboot or a busy worker, and short enough that the night's work does not start by day.
-_START_DEADLINE_MS = limits.HOUR_MS
 
 
 @click.group("crontab", epilog=EXIT_CODES_HELP)
@@ -63,7 +62,7 @@ def crontab() -> None:
     "--tz",
     type=ZONE,
     metavar="ZONE",
-    help="Time zone of lines without CRON_TZ.  [default: that of the last import, else this machine's]",
+    help="Time zone of lines without CRON_TZ.  [default: this machine's]",
 )
 @click.option(
     "--dialect",
@@ -77,14 +76,13 @@ def crontab() -> None:
 @click.option(
     "--move-from", type=NON_EMPTY, metavar="QUEUE", help="With --sync, move this file's jobs from that queue."
 )
+@click.option("--require-host", is_flag=True, help="Change nothing, and fail, unless the host can run its jobs.")
 @click.option(
     "--overlap",
     type=Keyword(("skip", "allow")),
-    default="skip",
-    show_default=True,
-    help="Policy for a tick while the line's previous run continues.",
+    help="Policy for a tick while the line's previous run continues.  [default: skip]",
 )
-@click.option("--max-attempts", type=WholeNumber(1), default=1, show_default=True, help="Attempts for each run.")
+@click.option("--max-attempts", type=WholeNumber(1), help="Attempts for each run.  [default: 1]")
 @click.option(
     "--run-timeout", type=DURATION, metavar="DURATION", help="Kill a command that runs longer.  [default: no limit]"
 )
@@ -105,6 +103,13 @@ def crontab() -> None:
 @click.option(
     "--at-most-once-grace", type=DURATION, metavar="DURATION", help="Longest outage that a run outlasts.  [default: 1h]"
 )
+@click.option(
+    "--reset",
+    type=Keyword([*OPTION_NAMES.values()]),
+    multiple=True,
+    metavar="OPTION",
+    help=f"Return a kept option to its default: {', '.join(OPTION_NAMES.values())}. Repeatable.",
+)
 @connects
 def import_crontab(
     connection: Connection,
@@ -121,13 +126,15 @@ def import_crontab(
     namespace: str,
     queue: str,
     move_from: str | None,
-    overlap: str,
-    max_attempts: int,
+    require_host: bool,
+    overlap: str | None,
+    max_attempts: int | None,
     run_timeout: int | None,
     jitter: int | None,
     start_deadline: int | None,
     at_most_once: bool | None,
     at_most_once_grace: int | None,
+    reset: tuple[str, ...],
 ) -> None:
     """Register each line of a crontab as a recurring job.
 
@@ -137,14 +144,17 @@ def import_crontab(
     A job is named QUEUE/PROGRAM, such as db1/pg_dump, or by a comment `# name: backup` above its line. It keeps its id,
     history and pause when its line is edited. Each refused line is reported with its reason, and the other lines are
     registered. A repeated import registers only new lines. With --sync an empty file is refused, and a file with only a
-    comment cancels all jobs that were imported from it to this queue.
+    comment cancels all jobs that were imported from it to this queue. An omitted option keeps the value that the
+    existing jobs have, for new lines too; see --reset.
 
     The exit code is 1 if a line was refused or --sync left a job that has no line. Without --sync, it is also 1 if no
     line was accepted, or if an existing job differs from its line or from the options.
 
     The jobs differ from cron's in three ways. A tick is skipped while the line's previous run continues, unless you
-    give --overlap allow. After an outage, the latest missed tick runs if it is within the start deadline. Output
-    becomes the execution's result and is not mailed. See docs/crontabs.md.
+    give --overlap allow. After an outage, the latest missed tick runs if it is within the start deadline. Output is not
+    mailed: standard error raises an alert, unless MAILTO is empty or the comment `# stderr: ignore` is above the line.
+    An exit status other than 0 fails the run, unless a comment such as `# harmless: 1, 24` lists it. See
+    docs/crontabs.md.
 
     \b
     Examples:
@@ -155,10 +165,12 @@ def import_crontab(
     if sync:
         # With an empty or repeated --namespace, --sync could cancel the jobs of a namespace that the user did not mean.
         refuse_doubtful_options()
-    mode = Mode(sync=sync or plan, dry_run=plan, move_from=move_from or "")
+    mode = Mode(sync=sync or plan, dry_run=plan, move_from=move_from or "", requires_host=require_host)
     with exit_on_failure(as_json=connection.as_json):
         if dry_run and plan:
             raise Failure("--dry-run needs no cluster, and --plan asks one; give only one of them", exit_code=USAGE)
+        if dry_run and require_host:
+            raise Failure("--require-host asks the cluster, so give --plan instead of --dry-run", exit_code=USAGE)
         if move_from and not mode.sync:
             raise Failure("--move-from changes existing jobs, so it needs --sync or --plan", exit_code=USAGE)
         if str(file) == "-" and not source:
@@ -168,40 +180,51 @@ def import_crontab(
             queue=queue or "default",
             time_zone=tz.key if tz else local_zone_name(),
             user=user,
-            overlap=OverlapPolicy(overlap.upper()),
-            max_attempts=max_attempts,
+            overlap=OverlapPolicy((overlap or "skip").upper()),
+            max_attempts=max_attempts or 1,
             run_timeout=_delta(run_timeout),
             jitter=_delta(jitter),
-            start_deadline=_delta(_START_DEADLINE_MS + (jitter or 0) if start_deadline is None else start_deadline),
+            start_deadline=None if start_deadline is None else timedelta(milliseconds=start_deadline),
             at_most_once=at_most_once is not False,
             at_most_once_grace=_delta(at_most_once_grace),
             is_source_local=not source,
-            is_zone_local=not tz,
+            omitted=_omitted(reset),
         )
         _check_options(options, is_written=write is not None)
         parsed = _read(file, system, user, dialect, sync=mode.sync)
-        written = read_written(write, options) if write else []
+        written = read_written(write, options, mode.move_from) if write else []
         if dry_run:
             outcome = Outcome(plan_import(parsed, options, written))
         else:
             with connection.client(namespace) as client, progress(connection, "importing") as show:
-                rollout = Rollout(client, options, mode, show)
+                rollout = Rollout(client, options, mode, show, written)
                 outcome = rollout.run(parsed, lambda planned: _check_names(planned, mode) if write else None)
         warnings = [*parsed.passwords]
         if write:
             warnings += _write(write, outcome.plan, namespace, has_passwords=bool(parsed.passwords), is_offline=dry_run)
-    given = [name for name in NEWER_SETTINGS if click.get_current_context().params[name] is not None]
-    report = report_of(outcome, None if dry_run else mode, parsed.notes, warnings, given)
+    report = report_of(outcome, None if dry_run else mode, parsed.notes, warnings)
     print_response(connection, report.document(), report.print)
     undone = {"refused", "differs", "left"} if mode.sync else {"refused", "differs"}
     if any(line.outcome in undone for line in report.lines) or not (outcome.plan.planned or mode.sync):
         raise SystemExit(ERROR)
 
 
+def _omitted(reset: Sequence[str]) -> frozenset[str]:
+    """Returns the fields of ImportOptions whose option is neither given nor reset."""
+    values = click.get_current_context().params
+    given = {option for option in OPTION_NAMES.values() if values[option.replace("-", "_")] is not None}
+    if both := sorted(given.intersection(reset)):
+        raise Failure(f"--reset {both[0]} contradicts --{both[0]}; leave one out", exit_code=USAGE)
+    if values["at_most_once_grace"]:
+        # A grace asks for at most once, even for jobs that lack it.
+        given.add("at-most-once")
+    return frozenset(name for name, option in OPTION_NAMES.items() if option not in {*given, *reset})
+
+
 def _check_options(options: ImportOptions, *, is_written: bool) -> None:
     if options.at_most_once_grace and not options.at_most_once:
         raise Failure("--at-most-once-grace has no effect with --no-at-most-once; leave one out", exit_code=USAGE)
-    if options.start_deadline and options.jitter and options.start_deadline <= options.jitter:
+    if options.is_deadline_too_short:
         raise Failure("--start-deadline must be longer than --jitter, by which each run may be late", exit_code=USAGE)
     try:
         if is_written:

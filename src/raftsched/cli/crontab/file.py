@@ -7,7 +7,7 @@ each line on which they would disagree gets a note. The cron expressions are val
 import re
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
 from raftsched.cli.parsing.text_files import has_undecoded, without_undecoded
@@ -53,18 +53,19 @@ _COMMAND_FLAGS = re.compile(r"(?:-[nqs]+\s+)+")
 # A lone carriage return ends a line only if a crontab line seems to follow. It may also be part of a command, as the
 # argument of `tr -d`.
 _LINE_END = re.compile(r"\r{0,2}\n|\r(?=[ \t]*(?:[\r#@*0-9]|\w+=))")
-_NAME_COMMENT = re.compile(r"#+\s*name\s*:\s*(.*)", re.IGNORECASE | re.DOTALL)
+_OPTION_COMMENT = re.compile(r"#+\s*(name|stderr|harmless)\s*:\s*(.*)", re.IGNORECASE | re.DOTALL)
+_STATUSES = re.compile(r"[0-9]{1,3}(?:[ ,]+[0-9]{1,3})*")
 _COMMENTED_SCHEDULE = re.compile(rf"#++\s*+(?:@[a-z]+\s|[0-9*~H]\S*+\s++{_FIELD}\s++{_FIELD}\s)", re.IGNORECASE)
 _JOB_NAME = re.compile(r"\w[\w./+-]{0,119}")
 _PASSWORD_ADVICE = (
-    "Every viewer of the cluster can read it. Move it out of the crontab, into a variable in a file on the host, and "
-    "start the worker with: raftsched worker --shell --env-file FILE"
+    "Every viewer of the cluster can read it. Move it out of the crontab, into a variable in a file on the host: "
+    "/etc/raftsched-host/users/USER.env, or the file of raftsched worker --shell --env-file FILE"
 )
 
 # Variables that cron daemons act on. raftsched only passes them to the command's environment, and prints these notes.
 _ONLY_ENVIRONMENT = {
-    "MAILTO": "output is not mailed; the shell worker logs it",
-    "MAILFROM": "output is not mailed; the shell worker logs it",
+    "MAILTO": "output is not mailed; standard error raises an alert, which goes to the channels with --cluster-alarms",
+    "MAILFROM": "output is not mailed; the nodes' settings name the sender of alerts",
     "RANDOM_DELAY": "starts are not delayed by it; see --jitter",
     "CRON_WITHIN": "is ignored; see --start-deadline",
     "TZ": "only the commands see this zone; CRON_TZ or --tz sets the zone of the schedules",
@@ -104,7 +105,8 @@ class Crontab:
     """A parsed crontab. Lines in `refused` are not among `entries`.
 
     `names` maps the number of a schedule line, even a refused one, to the name in the `# name:` comment above it.
-    `passwords` has a warning for each line that seems to hold one. No text is masked yet.
+    `ignored_stderr` has the numbers of the lines below `# stderr: ignore`, and `harmless` the exit statuses from
+    `# harmless:`. `passwords` has a warning for each line that seems to hold one. No text is masked yet.
     """
 
     entries: list[Entry] = field(default_factory=list)
@@ -112,6 +114,8 @@ class Crontab:
     notes: list[Remark] = field(default_factory=list)
     has_unreadable_setting: bool = False
     names: dict[int, str] = field(default_factory=dict)
+    ignored_stderr: set[int] = field(default_factory=set)
+    harmless: dict[int, set[int]] = field(default_factory=dict)
     passwords: list[Remark] = field(default_factory=list)
 
 
@@ -133,29 +137,43 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
         raise ValueError(f"the file has more than {_MAX_LINES:,} lines besides comments, the limit; split it")
     for number, text in used:
         reader.read(number, text, has_line_end=number < len(lines))
-    _read_names(texts, reader.crontab)
+    _read_comments(texts, reader.crontab)
     return reader.crontab
 
 
-def _read_names(texts: list[tuple[int, str]], crontab: Crontab) -> None:
-    """Gives the name in each `# name:` comment to the next line that is neither a setting nor blank.
+def _option_comments(texts: list[tuple[int, str]]) -> Iterator[tuple[int, str, str, Remark]]:
+    """Yields each comment such as `# name: backup`: the number of its schedule line, its key, its value and its place.
 
-    A schedule line that is commented out takes its name with it. A comment that cannot be used gets only a note,
-    because it may have been written for people.
+    A comment belongs to the next line that is neither a setting nor blank. A schedule line that is commented out takes
+    its comments with it.
     """
-    # The schedule's line number, and then the comment's line number, text and name.
-    found: list[tuple[int, int, str, str]] = []
-    pending: tuple[int, str, str] | None = None
+    pending: list[tuple[str, str, Remark]] = []
     for number, text in texts:
-        if comment := _NAME_COMMENT.fullmatch(text):
-            pending = number, without_undecoded(text), comment[1]
+        if comment := _OPTION_COMMENT.fullmatch(text):
+            pending.append((comment[1].lower(), comment[2].strip(), Remark(number, without_undecoded(text), "")))
         elif text.startswith("#"):
-            pending = None if _COMMENTED_SCHEDULE.match(text) else pending
+            pending = [] if _COMMENTED_SCHEDULE.match(text) else pending
         elif pending and text and not _LIKE_A_SETTING.match(text):
-            found.append((number, *pending))
-            pending = None
-    counts = Counter(name for *_, name in found)
-    for number, comment_line, text, name in found:
+            yield from ((number, *one) for one in pending)
+            pending = []
+
+
+def _read_comments(texts: list[tuple[int, str]], crontab: Crontab) -> None:
+    """Records the options in comments. An invalid one gets only a note, since it may have been written for people."""
+    names: dict[int, tuple[str, Remark]] = {}
+    for number, key, value, place in _option_comments(texts):
+        statuses = {*map(int, re.findall("[0-9]+", value))} if _STATUSES.fullmatch(value) else set()
+        if key == "name":
+            names[number] = value, place
+        elif key == "stderr" and value.lower() == "ignore":
+            crontab.ignored_stderr.add(number)
+        elif key == "harmless" and statuses and all(1 <= status <= 255 for status in statuses):
+            crontab.harmless.setdefault(number, set()).update(statuses)
+        else:
+            form = "`# stderr: ignore`" if key == "stderr" else "`# harmless: 1, 24`, with exit statuses from 1 to 255"
+            crontab.notes.append(replace(place, reason=f"this comment has no effect; the option is written {form}"))
+    counts = Counter(name for name, _ in names.values())
+    for number, (name, place) in names.items():
         if not _JOB_NAME.fullmatch(name):
             problem = "a name is one word of up to 120 letters, digits and _ . / + -"
         elif counts[name] > 1:
@@ -163,7 +181,7 @@ def _read_names(texts: list[tuple[int, str]], crontab: Crontab) -> None:
         else:
             crontab.names[number] = name
             continue
-        crontab.notes.append(Remark(comment_line, text, f"this comment does not name the job: {problem}"))
+        crontab.notes.append(replace(place, reason=f"this comment does not name the job: {problem}"))
 
 
 class _Reader:

@@ -19,7 +19,13 @@ from raftsched.cli.crontab.file import Crontab, Entry, Remark, split_percent
 from raftsched.cli.crontab.matching import Traits
 from raftsched.cli.crontab.programs import program_of
 from raftsched.cli.hosts.labels import HOST_LABEL
-from raftsched.cli.worker.shell_payload import SHELL_HANDLER, ShellPayload, read_payload
+from raftsched.cli.worker.shell_payload import (
+    HARMLESS_STATUS_VARIABLE,
+    REPORT_STDERR_VARIABLE,
+    SHELL_HANDLER,
+    ShellPayload,
+    read_payload,
+)
 from raftsched.client import (
     CatchUpPolicy,
     FoldPolicy,
@@ -44,6 +50,8 @@ _NAME_LABEL = "crontab.name"
 # Only on a job whose line has H or ~ in its schedule: that schedule. The job itself has numbers in their place.
 _SCHEDULE_LABEL = "crontab.schedule"
 APPLICATION_PREFIX = "crontab."
+# Long enough for a reboot or a busy worker, and short enough that the night's work does not start by day.
+START_DEADLINE = timedelta(hours=1)
 
 _MAX_SOURCE_LENGTH = 160
 _LEFTOVER = re.compile(r"^[.#]|~$|\.(?:dpkg-\w+|ucf-\w+|rpm(?:save|orig|new))$")
@@ -62,7 +70,10 @@ _SHOWN_DEFAULTS = {
 
 @dataclass(frozen=True)
 class ImportOptions:
-    """The settings that all jobs of an import share. `time_zone` and `user` apply where the file names none."""
+    """The settings that the options give to the jobs of an import.
+
+    `time_zone` and `user` apply where the file names none.
+    """
 
     source: str
     queue: str
@@ -72,12 +83,25 @@ class ImportOptions:
     max_attempts: int = 1
     run_timeout: timedelta | None = None
     jitter: timedelta | None = None
+    # None means START_DEADLINE plus the jitter, and zero means no deadline.
     start_deadline: timedelta | None = None
     at_most_once: bool = False
     at_most_once_grace: timedelta | None = None
-    # No option has given these, so they depend on the machine that runs the import.
+    # No option has given the source, so it depends on the machine that runs the import.
     is_source_local: bool = False
-    is_zone_local: bool = False
+    # The fields above that hold their default only until `kept_options.py` finds their value in an existing job.
+    omitted: frozenset[str] = frozenset()
+
+    @property
+    def deadline(self) -> timedelta | None:
+        """The start deadline of the jobs."""
+        if self.start_deadline is None:
+            return START_DEADLINE + (self.jitter or timedelta())
+        return self.start_deadline or None
+
+    @property
+    def is_deadline_too_short(self) -> bool:
+        return bool(self.start_deadline and self.jitter and self.start_deadline <= self.jitter)
 
     @property
     def application(self) -> str:
@@ -88,10 +112,17 @@ class ImportOptions:
 
 @dataclass(frozen=True)
 class ValidLine:
-    """A line that can become a job."""
+    """A line that can become a job. `shell.env` has the line's variables, and the settings for the worker."""
 
     entry: Entry
     traits: Traits
+    shell: ShellPayload
+
+    def with_options(self, options: ImportOptions) -> "ValidLine":
+        """Returns the line with the user and the time zone of `options`, where the file names none."""
+        user, time_zone = self.entry.user or options.user, self.entry.time_zone or options.time_zone
+        traits = replace(self.traits, user=user, time_zone=time_zone)
+        return ValidLine(self.entry, traits, replace(self.shell, user=user))
 
 
 @dataclass(frozen=True)
@@ -164,7 +195,7 @@ def check_lines(crontab: Crontab, options: ImportOptions) -> tuple[list[ValidLin
         try:
             expression = resolve_expression(entry.expression, options.source)
             check_cron(expression, time_zone)
-            shell = read_payload(json.dumps(_payload(entry, user)).encode())
+            shell = read_payload(json.dumps(_payload(entry, _env(entry, crontab), user)).encode())
         except RaftschedError as error:
             where = f"CRON_TZ {entry.time_zone}: " if error.field == "time_zone" else ""
             refused.append(Remark(entry.line, entry.text, where + error.message))
@@ -172,8 +203,24 @@ def check_lines(crontab: Crontab, options: ImportOptions) -> tuple[list[ValidLin
             refused.append(Remark(entry.line, entry.text, str(error)))
         else:
             schedule = entry.expression[: limits.LABEL_VALUE_MAX_LENGTH] if is_hashed(entry.expression) else expression
-            valid.append(ValidLine(entry, _traits(shell, schedule, time_zone, name, name)))
+            valid.append(ValidLine(entry, _traits(shell, schedule, time_zone, name, name), shell))
     return valid, refused
+
+
+def _env(entry: Entry, crontab: Crontab) -> dict[str, str]:
+    env = entry.environment | {REPORT_STDERR_VARIABLE: "1"}
+    if env.get("MAILTO") == "" or entry.line in crontab.ignored_stderr:
+        del env[REPORT_STDERR_VARIABLE]
+    if statuses := crontab.harmless.get(entry.line):
+        env[HARMLESS_STATUS_VARIABLE] = ",".join(map(str, sorted(statuses)))
+    return env
+
+
+def variables_of(shell: ShellPayload) -> frozenset[tuple[str, str]]:
+    """Returns the variables that identify a line. The settings for the worker are not among them."""
+    return frozenset(
+        one for one in shell.env.items() if one[0] not in (REPORT_STDERR_VARIABLE, HARMLESS_STATUS_VARIABLE)
+    )
 
 
 def traits_of(jobs: Sequence[ImportedJob], lines: Sequence[ValidLine]) -> list[Traits]:
@@ -195,7 +242,7 @@ def traits_of(jobs: Sequence[ImportedJob], lines: Sequence[ValidLine]) -> list[T
 
 
 def _traits(shell: ShellPayload, schedule: str, time_zone: str, given_name: str, name: str) -> Traits:
-    program, environment = program_of(shell.command), frozenset(shell.env.items())
+    program, environment = program_of(shell.command), variables_of(shell)
     return Traits(given_name, name, shell.command, shell.stdin, program, shell.user, schedule, time_zone, environment)
 
 
@@ -237,7 +284,7 @@ def spec_of_line(
         every=None,
         run_at=None,
         time_zone=traits.time_zone,
-        payload=_payload(line.entry, traits.user),
+        payload=_payload(line.entry, line.shell.env, traits.user),
         content_type="",
         queue=options.queue,
         labels=labels,
@@ -247,7 +294,7 @@ def spec_of_line(
         overlap_limit=job.overlap_limit if job.overlap == options.overlap else 0,
         jitter=options.jitter,
         jitter_mode=job.jitter_mode if options.jitter else JitterMode.UNSPECIFIED,
-        start_deadline=options.start_deadline,
+        start_deadline=options.deadline,
         at_most_once=options.at_most_once,
         at_most_once_grace=options.at_most_once_grace,
     )
@@ -265,11 +312,11 @@ def _resolved(line: ValidLine, name: str, options: ImportOptions) -> str:
     return expression
 
 
-def _payload(entry: Entry, user: str | None) -> dict[str, Any]:
+def _payload(entry: Entry, env: dict[str, str], user: str | None) -> dict[str, Any]:
     # The cluster compares payloads as bytes, and `apply` sorts the keys of a file's payloads.
     return {
         "command": entry.command,
-        "env": dict(sorted(entry.environment.items())),
+        "env": dict(sorted(env.items())),
         "stdin": entry.stdin,
         "user": user,
     }

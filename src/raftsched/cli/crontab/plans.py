@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from raftsched.cli.crontab.file import Crontab, Remark
 from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions, ValidLine, check_lines, spec_of_line, traits_of
+from raftsched.cli.crontab.kept_options import KeptOptions
 from raftsched.cli.crontab.matching import Matching, RefusedLine, Traits, match
 from raftsched.client import JobSpec
 
@@ -43,6 +44,7 @@ class ImportPlan:
     kept: list[ImportedJob] = field(default_factory=list)
     # One mistake can make many lines fail. So nothing is pruned if a setting is malformed, or if all lines are refused.
     is_broken: bool = False
+    notes: list[Remark] = field(default_factory=list)
     warnings: list[Remark] = field(default_factory=list)
 
 
@@ -53,18 +55,16 @@ def plan_import(
     is_foreign: Callable[[str], bool] = lambda _name: False,
     *,
     may_rename: bool = True,
+    written: Sequence[ImportedJob] = (),
 ) -> ImportPlan:
     """Plans the import of a crontab whose existing jobs are `jobs`, oldest first.
 
     `is_foreign` says whether a job outside `jobs` has a name. Without `may_rename`, all existing jobs keep their names.
+    If there are no `jobs`, the omitted options come from `written`, the jobs of a file that has not been applied.
     """
-    warnings = []
-    if options.is_zone_local and (zone := _earlier_zone(crontab, jobs)) and zone != options.time_zone:
-        reason = f"the jobs keep their time zone {zone}, although this machine has {options.time_zone}; --tz changes it"
-        warnings.append(Remark(0, "", reason))
-        options = replace(options, time_zone=zone)
-    lines, invalid = check_lines(crontab, options)
-    plan = ImportPlan(options, refused=[*crontab.refused, *invalid], warnings=warnings)
+    kept = KeptOptions(crontab, options, jobs or written)
+    lines, invalid = check_lines(crontab, kept.common)
+    plan = ImportPlan(kept.common, refused=[*crontab.refused, *invalid])
     plan.is_broken = crontab.has_unreadable_setting or bool(plan.refused and not lines)
     # A line that has been changed to @reboot has no typo. It has left the schedule.
     mistyped = [
@@ -73,7 +73,9 @@ def plan_import(
         if not one.text.lower().startswith("@reboot")
     ]
     traits = traits_of(jobs, lines)
-    matching = match([line.traits for line in lines], traits, mistyped)
+    # A line that takes its user from its job cannot be recognized by that user.
+    comparable = [replace(one, user=kept.common.user) for one in traits] if kept.keeps_user else traits
+    matching = match([line.traits for line in lines], comparable, mistyped)
     undecided = _refuse_ambiguous(plan, lines, jobs, matching)
     accepted = {position: line for position, line in enumerate(lines) if position not in undecided}
     matched = set(matching.jobs.values())
@@ -84,17 +86,13 @@ def plan_import(
     names = _Names(plan, jobs, is_foreign, may_rename=may_rename).choose(accepted, own_jobs)
     for position, line in accepted.items():
         own, was = own_jobs.get(position), traits[matching.jobs[position]] if position in own_jobs else None
-        spec = spec_of_line(line, names[position], options, own.spec if own else None, was)
-        plan.planned.append(PlannedJob(line, spec, own, was))
+        own_options = kept.of_line(own)
+        own_line = line.with_options(own_options)
+        spec = spec_of_line(own_line, names[position], own_options, own.spec if own else None, was)
+        plan.planned.append(PlannedJob(own_line, spec, own, was))
+    plan.notes += kept.notes()
     _warn_of_lost_jobs(plan, [traits[at] for at, job in enumerate(jobs) if job.is_paused and at not in matched])
     return plan
-
-
-def _earlier_zone(crontab: Crontab, jobs: Sequence[ImportedJob]) -> str | None:
-    """Returns the time zone that earlier imports gave to lines without CRON_TZ, if a job shows it."""
-    ignores_cron_tz = any(entry.environment.get("CRON_TZ") and not entry.time_zone for entry in crontab.entries)
-    zones = Counter(job.spec.time_zone for job in jobs if ignores_cron_tz or not job.shell.env.get("CRON_TZ"))
-    return max(zones, key=zones.__getitem__, default=None)
 
 
 def _refuse_ambiguous(

@@ -13,6 +13,7 @@ import click
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.crontab.file import Remark
 from raftsched.cli.crontab.jobs import ImportedJob, next_runs
+from raftsched.cli.crontab.kept_options import NEWER_SETTINGS
 from raftsched.cli.crontab.passwords import masked, masked_line, masked_value
 from raftsched.cli.crontab.plans import PlannedJob
 from raftsched.cli.crontab.rollout import Mode, Outcome
@@ -22,9 +23,6 @@ from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference
 
 _SHOWN_RUNS = 3
-# The settings that jobs of earlier releases, and those of a cluster below level 6, lack. Without --sync, a job differs
-# in one of them only if its option was given.
-NEWER_SETTINGS = ("start_deadline", "at_most_once", "at_most_once_grace")
 
 
 @dataclass(frozen=True)
@@ -95,15 +93,15 @@ class Report:
                 click.echo(escape_controls(text), err=True)
 
 
-def report_of(
-    outcome: Outcome, mode: Mode | None, notes: Sequence[Remark], warnings: Sequence[Remark], given: Collection[str]
-) -> Report:
-    """Builds the report. `mode` is None without a cluster. `given` has the NEWER_SETTINGS whose option was given."""
+def report_of(outcome: Outcome, mode: Mode | None, notes: Sequence[Remark], warnings: Sequence[Remark]) -> Report:
+    """Builds the report. `mode` is None without a cluster."""
     plan = outcome.plan
+    # Without --sync, a job differs in one of the newer settings only if its option was given.
+    given = [name for name in NEWER_SETTINGS if name not in plan.options.omitted]
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in map(_masked, plan.refused)]
     lines += [_line(one, outcome.results.get(one.line.entry.line), mode, given) for one in plan.planned]
     lines.sort(key=lambda line: line.line)
-    notes, warnings, results = [*notes], [*warnings, *plan.warnings], None
+    notes, warnings, results = [*notes, *plan.notes], [*warnings, *plan.warnings], None
     if mode is not None:
         lines += _lines_of_removed(outcome, mode)
         changed = [(one, outcome.results.get(one.line.entry.line)) for one in plan.planned]
@@ -115,7 +113,13 @@ def report_of(
                 f"{count:,} jobs are from an earlier release; --sync gives them readable names and the new defaults"
             )
             notes.append(Remark(0, "", reason))
+        elif count := sum(map(_lacks_stderr_report, plan.planned)):
+            notes.append(Remark(0, "", f"{count:,} of the jobs will report standard error only after a --sync"))
     return Report(outcome, mode or Mode(), lines, results, [*map(_masked, notes)], [*map(_masked, warnings)])
+
+
+def _lacks_stderr_report(one: PlannedJob) -> bool:
+    return one.job is not None and one.line.shell.reports_stderr and not one.job.shell.reports_stderr
 
 
 def _masked(remark: Remark) -> Remark:
@@ -145,12 +149,16 @@ def _differences(one: PlannedJob, given: Collection[str]) -> list[str]:
     assert one.job is not None
     assert one.was is not None
     old, new, was, now = one.job.spec, one.spec, one.was, one.line.traits
+    old_shell, new_shell = one.job.shell, one.line.shell
     pairs = {
-        "command": ((one.job.shell.command, was.stdin), (now.command, now.stdin)),
+        "command": ((old_shell.command, was.stdin), (now.command, now.stdin)),
         "schedule": (was.schedule, now.schedule),
         "time zone": (was.time_zone, now.time_zone),
         "user": (was.user, now.user),
         "environment": (was.environment, now.environment),
+        # A job of a release up to 0.6.0 does not report its standard error, and its line has not changed.
+        "stderr comment": (old_shell.reports_stderr and not new_shell.reports_stderr, False),
+        "harmless comment": (old_shell.harmless_statuses, new_shell.harmless_statuses),
         "queue": (old.queue, new.queue),
         "overlap": (old.overlap, new.overlap),
         "max-attempts": (old.retry, new.retry),
@@ -196,15 +204,15 @@ def _with_masked_payload(result: Ensured, one: PlannedJob) -> Ensured:
     """Replaces the payload's difference by those of its parts. The cluster's excerpt may begin within a password."""
     differences = [difference for difference in result.differences if difference.field != "payload"]
     if one.job is not None and len(differences) < len(result.differences):
-        old, new = one.job.shell, one.line
+        old, new = one.job.shell, one.line.shell
         for name, before, after in (
-            ("command", old.command, new.entry.command),
-            ("stdin", old.stdin, new.entry.stdin),
-            ("user", old.user or "", new.traits.user or ""),
+            ("command", old.command, new.command),
+            ("stdin", old.stdin, new.stdin),
+            ("user", old.user or "", new.user or ""),
         ):
             differences += [FieldDifference(f"payload.{name}", masked(before), masked(after))] * (before != after)
-        for name in sorted(old.env.keys() | new.entry.environment.keys()):
-            values = old.env.get(name), new.entry.environment.get(name)
+        for name in sorted(old.env.keys() | new.env.keys()):
+            values = old.env.get(name), new.env.get(name)
             shown = ("" if value is None else masked_value(name, value) or '""' for value in values)
             differences += [FieldDifference(f"payload.env.{name}", *shown)] * (values[0] != values[1])
     return replace(result, differences=tuple(differences))

@@ -9,19 +9,28 @@ import re
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from pathlib import PurePath
 from typing import Any
 
 from raftsched.cli.crontab.file import Crontab, Remark
-from raftsched.cli.crontab.jobs import SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job
+from raftsched.cli.crontab.jobs import SOURCE_LABEL, ImportedJob, ImportOptions, spec_of_job, variables_of
 from raftsched.cli.crontab.plans import ImportPlan, PlannedJob, plan_import
 from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.progress import Show
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
-from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, OwnedByOther, UnknownName
+from raftsched.client.errors import (
+    JobNotFound,
+    JobRunning,
+    NameTaken,
+    NodeTooOld,
+    OwnedByOther,
+    RaftschedError,
+    UnknownName,
+)
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.model import levels
 
@@ -39,6 +48,8 @@ class Mode:
     dry_run: bool = False
     # The queue whose jobs of the same source join the import, or "".
     move_from: str = ""
+    # Fail before any change unless the host can run its jobs.
+    requires_host: bool = False
 
 
 @dataclass
@@ -60,12 +71,15 @@ class _Outdated(Exception):
 class Rollout:
     """One import into a cluster. Its methods raise the SDK's errors, and Failure."""
 
-    def __init__(self, client: SyncClient, options: ImportOptions, mode: Mode, show: Show) -> None:
-        self._client, self._mode, self._show = client, mode, show
+    def __init__(
+        self, client: SyncClient, options: ImportOptions, mode: Mode, show: Show, written: Sequence[ImportedJob] = ()
+    ) -> None:
+        self._client, self._mode, self._show, self._written = client, mode, show, written
         self._level = client.status(linearizable=True).level
         self._lacks_at_most_once = options.at_most_once and self._level < levels.AT_MOST_ONCE
         if self._lacks_at_most_once:
-            options = replace(options, at_most_once=False, at_most_once_grace=None)
+            omitted = options.omitted - {"at_most_once", "at_most_once_grace"}
+            options = replace(options, at_most_once=False, at_most_once_grace=None, omitted=omitted)
         self._options = options
         self._hosts = {options.queue, mode.move_from} - {""}
         # Names that another application owns, although no job may have them any more.
@@ -73,23 +87,59 @@ class Rollout:
 
     def run(self, crontab: Crontab, check: Callable[[ImportPlan], None]) -> Outcome:
         """Plans and makes the import. `check` is called with the plan before anything changes."""
+        host_problem = self._host_problem()
         for _ in range(_ROUNDS):
             try:
                 plan = self._plan(crontab)
+                if host_problem and plan.planned:
+                    plan.warnings.append(Remark(0, "", host_problem))
+                self._check_channels(plan)
                 check(plan)
                 return self._sync(plan) if self._mode.sync else self._create_new(plan)
             except (_Outdated, NameTaken):
                 continue
         raise Failure("other callers keep changing the jobs of this host", advice="repeat the command")
 
+    def _host_problem(self) -> str:
+        """Returns why the host cannot run its jobs, or "". With --require-host, raises Failure instead."""
+        try:
+            (host,) = self._client.hosts([self._options.queue], linearizable=True)
+        except RaftschedError as error:
+            if not self._mode.requires_host:
+                return ""
+            if isinstance(error, NodeTooOld):
+                message = "--require-host needs nodes of release 0.7.0 or later, so nothing was changed"
+                advice = "upgrade the nodes, or check the host's worker yourself and leave the option out"
+                raise Failure(message, reason=error.reason, advice=advice) from error
+            raise
+        paused = f"The host {host.name} cannot run its jobs: its queue is paused." if host.paused else ""
+        if (problem := host.problem or paused) and self._mode.requires_host:
+            raise Failure(problem, advice="nothing was changed; check --queue and the host's service")
+        return problem
+
+    def _check_channels(self, plan: ImportPlan) -> None:
+        """Warns if the lines raise alerts for their standard error, and no channel would get them."""
+        if self._level < levels.WARNINGS or not any(one.line.shell.reports_stderr for one in plan.planned):
+            return
+        # The caller may lack the right to list channels.
+        with suppress(RaftschedError):
+            if not any(channel.cluster_alarms for channel in self._client.alert_channels()):
+                reason = (
+                    "no alert channel has cluster alarms, so nobody is told when a command writes to standard error or "
+                    "the host is down. Add one with: raftsched alert channel put NAME --url URL --cluster-alarms"
+                )
+                plan.warnings.append(Remark(0, "", reason))
+
     def _plan(self, crontab: Crontab) -> ImportPlan:
         found = self._jobs(labels={SOURCE_LABEL: self._options.source})
         jobs = [job for job in found if job.host in self._hosts]
-        plan = plan_import(crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync)
+        plan = plan_import(
+            crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync, written=self._written
+        )
         if self._lacks_at_most_once:
             reason = (
                 f"the jobs lack at_most_once, which needs level {levels.AT_MOST_ONCE}; the cluster runs level "
-                f"{self._level}, so a command may start twice. Import with --sync again after the upgrade"
+                f"{self._level}, so a command may start twice. Import with --sync --at-most-once after the upgrade"
             )
             plan.warnings.append(Remark(0, "", reason))
         if plan.planned and not jobs and (others := Counter(job.host for job in found)):
@@ -124,7 +174,7 @@ class Rollout:
                 continue
             finding = f"the queue {options.queue} already runs {count:,} of these commands, from {source}"
             same = f"--source {shlex.quote(source)}"
-            whole = {(one.command, one.user, frozenset(one.env.items())) for one in shells}
+            whole = {(one.command, one.user, variables_of(one)) for one in shells}
             is_copy = 2 * sum((line.command, line.user, line.environment) in whole for line in lines) > len(lines)
             has_same_name = options.is_source_local and PurePath(source).name == PurePath(options.source).name
             if is_copy and has_same_name and self._mode.sync:

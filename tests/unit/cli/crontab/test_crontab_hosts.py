@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from raftsched.client import Calendar, CatchUpPolicy, Job, JobSpec, JobState, OverlapPolicy, RetryPolicy, SyncClient
+from raftsched.client.errors import NodeTooOld
 from raftsched.model.cron_input import resolve_expression
-from tests.unit.cli.conftest import CommandLine
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.unit.cli.crontab.crontab_support import imported, outcomes, written
 
 pytestmark = pytest.mark.cluster
@@ -36,15 +37,18 @@ class Site:
     def ids(self) -> dict[str, int]:
         return {name: job.id for name, job in self.jobs().items()}
 
-    def earlier(self, expression: str, command: str, queue: str = "db1") -> Job:
+    def users(self) -> list[str | None]:
+        return [json.loads(job.payload)["user"] for job in self.jobs().values()]
+
+    def earlier(self, expression: str, command: str, queue: str = "db1", user: str | None = None) -> Job:
         """Creates the job that releases up to 0.5.0 have made of a line."""
         source = str(self.directory / "tab")
-        digest = hashlib.sha256(json.dumps([expression, "UTC", None, command, "", []]).encode()).hexdigest()[:16]
+        digest = hashlib.sha256(json.dumps([expression, "UTC", user, command, "", []]).encode()).hexdigest()[:16]
         return self.client.create(
             "shell.run",
             cron=resolve_expression(expression, f"{source}:{digest}"),
             time_zone="UTC",
-            payload={"command": command, "stdin": "", "env": {}, "user": None},
+            payload={"command": command, "stdin": "", "env": {}, "user": user},
             name=f"crontab:{source}:{digest}",
             queue=queue,
             labels={"crontab.source": source},
@@ -96,6 +100,82 @@ def test_the_jobs_keep_their_time_zone_on_another_machine(site: Site, monkeypatc
     assert zones_after(f"@daily a\nCRON_TZ={tokyo}\n@daily b\n@daily c", berlin) == [berlin, tokyo, tokyo]
     assert zones_after("@daily a\n@daily b\n@daily new", lima) == [berlin] * 3
     assert zones_after("@daily a", lima, f"--tz={lima}") == [lima]
+
+
+def test_a_line_keeps_its_own_user_and_a_new_line_gets_the_most_common(site: Site) -> None:
+    site.earlier("0 2 1 6 *", "a", user="ann")
+    site.load("0 2 1 6 * a\n@daily b\n@daily c", "--user=bob", code=1)
+    text = "0 3 1 6 * a\n@daily b\n@daily c\n@daily new"
+    assert "--user ann, --user bob" in notes(site.load(text, "--sync", "--move-from=db1", queue="db2"))
+    assert site.users() == ["ann", "bob", "bob", "bob"]
+    site.load(text, "--sync", "--reset=user", queue="db2")
+    assert site.users() == [None] * 4
+
+
+def test_a_written_file_keeps_its_options(site: Site) -> None:
+    write = f"--write={site.directory}/jobs.toml"
+    site.load("@daily a", "--dry-run", write, "--user=ann", "--overlap=allow", "--max-attempts=3")
+    for options in (["--dry-run"], ["--plan"], ["--dry-run", "--sync", "--move-from=db1", "--queue=db2"]):
+        assert "--user ann, --overlap allow, --max-attempts 3;" in notes(site.load("@daily b", write, *options))
+
+
+def test_only_the_default_start_deadline_follows_the_jitter(site: Site) -> None:
+    def minutes_after(*options: str, code: int = 0) -> float:
+        site.load("@daily a", "--sync", *options, code=code)
+        return (site.jobs()["db1/a"].start_deadline or timedelta()) / timedelta(minutes=1)
+
+    assert [minutes_after("--jitter=10m"), minutes_after(), minutes_after("--jitter=20m")] == [70, 70, 80]
+    assert [minutes_after("--start-deadline=30m"), minutes_after("--reset=jitter")] == [30, 30]
+    code, error = site.cli.failure("crontab", "import", *site.arguments("@daily a"), "--sync", "--jitter=40m")
+    assert (code, "keep --start-deadline 30m" in error["message"]) == (2, True)
+
+
+def test_comments_and_mailto_say_what_is_reported(site: Site) -> None:
+    text = (
+        "# harmless: 24, 1\n# name: x\n# Harmless: it only reads\n# stderr: ignore\n@daily a\n"
+        '# stderr: goes to the log\n# harmless: 256\n@daily b\nMAILTO=""\n@daily c'
+    )
+    assert notes(site.load(text)).count("this comment has no effect") == 3
+    assert {name: json.loads(job.payload)["env"] for name, job in site.jobs().items()} == {
+        "db1/x": {"RAFTSCHED_HARMLESS_STATUS": "1,24"},
+        "db1/b": {"RAFTSCHED_REPORT_STDERR": "1"},
+        "db1/c": {"MAILTO": ""},
+    }
+    assert outcomes(site.load(text.replace("256", "3"), code=1)) == {5: "unchanged", 8: "differs", 10: "unchanged"}
+
+
+def test_an_existing_job_reports_standard_error_from_its_next_sync(site: Site) -> None:
+    site.load("@daily a")
+    payload = site.jobs()["db1/a"].payload
+    site.client.update("db1/a", payload=json.loads(payload) | {"env": {}})
+    assert "only after a --sync" in notes(site.load("@daily a"))
+    assert "no alert channel has cluster alarms" in notes(site.load("@daily a", "--sync"))
+    assert site.jobs()["db1/a"].payload == payload
+
+
+def test_a_host_without_a_worker_gets_a_warning_or_a_refusal(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    problem, required = (
+        "The host db1 cannot run its jobs",
+        ("crontab", "import", *site.arguments("@daily a"), "--require-host"),
+    )
+    code, error = site.cli.failure(*required)
+    assert (code, problem in error["message"]) == (1, True)
+    document = site.load("@daily a")
+    assert (outcomes(document), problem in notes(document)) == ({1: "registered"}, True)
+    served = imported(
+        site.cli, written(site.directory, "@daily a\n"), f"--queue={SHELL_QUEUE}", "--plan", "--require-host"
+    )
+    assert "cannot run" not in notes(served)
+    (file := site.directory / "all.yaml").write_text("jobs: {x: {handler: h, every: 1h, hosts: [db1]}}")
+    result = site.cli.run("apply", str(file), "--dry-run", f"--namespace={site.client.namespace}")
+    assert (result.exit_code, problem in result.stderr) == (0, True)
+
+    def refuse(*_arguments: Any, **_options: Any) -> None:
+        raise NodeTooOld
+
+    monkeypatch.setattr(SyncClient, "hosts", refuse)
+    assert problem not in notes(site.load("@daily a"))
+    assert "0.7.0" in site.cli.failure(*required)[1]["message"]
 
 
 def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:

@@ -61,7 +61,7 @@ def test_valid_lines_are_registered_and_invalid_ones_reported(cli: CommandLine, 
     assert json.loads(job["payload"]) == {
         "command": "echo ",
         "stdin": "in\n",
-        "env": {"A": "b c", "CRON_TZ": "Europe/Berlin"},
+        "env": {"A": "b c", "CRON_TZ": "Europe/Berlin", "RAFTSCHED_REPORT_STDERR": "1"},
         "user": None,
     }
     assert (job["name"], job["overlap"], job["retry"]["max_attempts"]) == (lines[4]["name"], "SKIP", 1)
@@ -201,8 +201,12 @@ def test_other_options_differ_until_sync_replaces_the_job(cli: CommandLine, tmp_
     job = cli.document("job", "get", str(replaced["job_id"]))
     assert (job["run_timeout_ms"], job["start_deadline_ms"], job["at_most_once"]) == (3_600_000, None, False)
     assert outcomes(imported(cli, file, *other)) == {1: "unchanged"}
-    assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
-    assert outcomes(imported(cli, file)) == {1: "unchanged"}
+    assert outcomes(imported(cli, file, "--sync")) == {1: "unchanged"}
+    resets = ("--reset=run-timeout", "--reset=start-deadline", "--reset=at-most-once")
+    assert outcomes(imported(cli, file, *resets, code=1)) == {1: "differs"}
+    assert outcomes(imported(cli, file, *resets, "--sync")) == {1: "replaced"}
+    job = cli.document("job", "get", str(replaced["job_id"]))
+    assert (job["run_timeout_ms"], job["start_deadline_ms"], job["at_most_once"]) == (None, 3_600_000, True)
 
 
 @pytest.mark.cluster
@@ -242,6 +246,8 @@ def test_a_possible_user_column_requires_an_option(tmp_path: Path) -> None:
         (("--jitter", "1h", "--start-deadline", "1h", "FILE"), "must be longer than --jitter"),
         (("--no-at-most-once", "--at-most-once-grace", "1h", "FILE"), "has no effect"),
         (("--move-from", "db1", "FILE"), "needs --sync"),
+        (("--require-host", "FILE"), "give --plan"),
+        (("--reset", "user", "--user", "x", "FILE"), "contradicts --user"),
         (("--plan", "FILE"), "give only one"),
         (("--write", "FILE", "FILE"), "must end in .yaml"),
         (("--write", "/no/such/jobs.yaml", "FILE"), "directory is missing"),

@@ -1,0 +1,104 @@
+"""Derives the options that an import omits from the crontab's existing jobs, so that an edit changes nothing else.
+
+An existing line keeps the value that its own job shows. If the job shows none, or the line is new, the line gets the
+most common value among the crontab's jobs. Of equally common values, that of the oldest job wins.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from raftsched.cli.crontab.file import Crontab, Remark
+from raftsched.cli.crontab.jobs import START_DEADLINE, ImportedJob, ImportOptions
+from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.cli.printing.output import duration_ms
+from raftsched.client import RetryPolicy
+from raftsched.model.durations import format_duration
+
+# The settings that jobs of releases up to 0.5.0 lack, although nobody has turned them off.
+NEWER_SETTINGS = ("start_deadline", "at_most_once", "at_most_once_grace")
+# Maps each field of ImportOptions that is kept to the name of its option.
+OPTION_NAMES = {
+    name: "tz" if name == "time_zone" else name.replace("_", "-")
+    for name in ("user", "time_zone", "overlap", "max_attempts", "run_timeout", "jitter", *NEWER_SETTINGS)
+}
+_MAX_NAMED_VALUES = 20
+
+
+class KeptOptions:
+    """The options of one import, completed from `jobs`, oldest first. `common` has the options of a new line."""
+
+    def __init__(self, crontab: Crontab, options: ImportOptions, jobs: Sequence[ImportedJob]) -> None:
+        self._given = options
+        self._omitted = options.omitted - ({"user"} if any(entry.user for entry in crontab.entries) else set())
+        # A zone that equals the job's CRON_TZ says nothing about --tz, unless the dialect ignores that variable.
+        self._trusts_every_zone = all(map(_has_cron_tz, jobs)) and any(
+            entry.environment.get("CRON_TZ") and not entry.time_zone for entry in crontab.entries
+        )
+        counts = defaultdict[str, Counter[Any]](Counter)
+        for job in jobs:
+            for name, value in self._shown_by(job).items():
+                counts[name][value] += 1
+        self.common = replace(options, **{name: values.most_common(1)[0][0] for name, values in counts.items()})
+        # The kept values that differ from the defaults, as they would be typed. `of_line` adds to them.
+        self._kept: dict[str, None] = {}
+
+    @property
+    def keeps_user(self) -> bool:
+        return "user" in self._omitted
+
+    def of_line(self, job: ImportedJob | None) -> ImportOptions:
+        """Returns the options of the job's line, or of a new one. Raises Failure if the jitter reaches the deadline."""
+        options = replace(self.common, **self._shown_by(job)) if job else self.common
+        if not options.at_most_once:
+            options = replace(options, at_most_once_grace=None)
+        kept = {
+            name: _as_typed(option, getattr(options, name))
+            for name, option in OPTION_NAMES.items()
+            if getattr(options, name) != getattr(self._given, name)
+        }
+        rivals = [*kept.keys() & {"jitter", "start_deadline"}]
+        if len(rivals) == 1 and options.is_deadline_too_short:
+            raise Failure(
+                f"--start-deadline must be longer than --jitter, and the jobs keep {kept[rivals[0]]}",
+                exit_code=USAGE,
+                advice=f"give both options, or --reset {OPTION_NAMES[rivals[0]]}",
+            )
+        self._kept |= dict.fromkeys(kept.values())
+        return options
+
+    def notes(self) -> Iterator[Remark]:
+        """Yields a note if a line has kept a value other than the default."""
+        if self._kept:
+            values = ", ".join([*self._kept][:_MAX_NAMED_VALUES])
+            yield Remark(0, "", f"kept from the existing jobs: {values}; --reset OPTION returns one to its default")
+
+    def _shown_by(self, job: ImportedJob) -> dict[str, Any]:
+        """Returns the values of the omitted options that can be read from the job."""
+        spec, shell = job.spec, job.shell
+        values = {name: getattr(spec, name, None) for name in self._omitted}
+        values |= {"user": shell.user, "max_attempts": (spec.retry or RetryPolicy()).max_attempts}
+        # A deadline that is the default stays the default, so that it follows a new jitter.
+        jitter = spec.jitter if isinstance(spec.jitter, timedelta) else timedelta()
+        is_default = spec.start_deadline == START_DEADLINE + jitter
+        values["start_deadline"] = None if is_default else spec.start_deadline or timedelta()
+        unknown = {name for name in NEWER_SETTINGS if job.has_hashed_name and not getattr(spec, name)}
+        if not shell.command:
+            unknown.add("user")
+        if _has_cron_tz(job) and not self._trusts_every_zone:
+            unknown.add("time_zone")
+        return {name: values[name] for name in self._omitted - unknown}
+
+
+def _has_cron_tz(job: ImportedJob) -> bool:
+    return job.shell.env.get("CRON_TZ") == job.spec.time_zone
+
+
+def _as_typed(option: str, value: Any) -> str:
+    if isinstance(value, bool):
+        return f"--{option}" if value else f"--no-{option}"
+    if isinstance(value, timedelta):
+        value = format_duration(duration_ms(value))
+    return f"--{option} {value.lower() if option == 'overlap' else value}"
