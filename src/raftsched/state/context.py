@@ -226,7 +226,6 @@ class ApplyContext:
         # An entry that raises the level is still hashed with the old function.
         self.writer.new_hash = chosen.new_hash
         self.writer.counts_reads = chosen.counts_reads
-        self.executions.checkpoint_entries = chosen.checkpoint_entries
 
     def trim(self) -> None:
         """Drops the in-memory structures that are no longer needed. Call it only between entries."""

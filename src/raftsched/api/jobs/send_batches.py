@@ -191,7 +191,7 @@ def _read_each(sends: Sequence[_Valid], view: View, created: Result) -> list[_Re
 
 def serialized(found: Iterable[_Read]) -> list[Applied]:
     """Serializes a batch's jobs together. Between the writes of responses, the processor's caches would be cold."""
-    return [(result, job and serialized_job(job)) for result, job in found]
+    return [(result, serialized_job(job) if job else None) for result, job in found]
 
 
 def read_created(view: View, result: Result, *, id_only: bool = False) -> ListedJob | None:

@@ -30,7 +30,6 @@ from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.earlier.history_writer import HistoryWriterOfLevel5
 from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.earlier.whole_blocks import ExecutionsOfLevel4
-from raftsched.store.executions import pointers
 from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.names import NameWriter
@@ -55,7 +54,6 @@ class Components(NamedTuple):
     graph: type[DependencyQueue] = DependencyQueue
     may_forward_outcomes: Callable[[bytes], bool] = retirement_flags.may_forward_outcomes
     counts_reads: bool = True
-    checkpoint_entries: int = pointers.CHECKPOINT_ENTRIES
 
 
 _OF_LEVEL_3 = Components(
@@ -70,7 +68,6 @@ _OF_LEVEL_3 = Components(
     history=HistoryWriterOfLevel5,
     may_forward_outcomes=has_name,
     counts_reads=False,
-    checkpoint_entries=pointers.LONG_LOG_ENTRIES,
 )
 _OF_LEVEL_2 = _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2, graph=DependencyQueueOfLevel2)
 _OF_LEVEL = {
@@ -88,8 +85,6 @@ def components_at(level: int, writer: Writer) -> Components:
         executions = ExecutionsOfLevel4
     due = DueIndex if level >= levels.FIRING_CREATES else DueIndexOfLevel5
     chosen = Components(executions, due=due, counts_reads=level >= levels.READ_BUDGETS)
-    if level < levels.RARER_CHECKPOINTS:
-        chosen = chosen._replace(checkpoint_entries=pointers.LONG_LOG_ENTRIES)
     if level < levels.BUFFERED_BOOKKEEPING:
         return chosen._replace(feed=FeedOfLevel5, history=HistoryWriterOfLevel5)
     return chosen

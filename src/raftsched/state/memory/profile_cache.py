@@ -181,7 +181,7 @@ class ProfileCache:
 def _cached(cache: dict[int, T], numbers: list[int], load: Callable[[list[int]], Iterable[T]]) -> Sequence[T]:
     """Returns the value of each number. Those that the cache lacks are loaded together."""
     try:
-        return picked(cache, numbers)
+        return picked(cache, numbers) if numbers else ()
     except KeyError:
         missing = [*set(numbers).difference(cache)]
         cache.update(zip(missing, load(missing), strict=True))

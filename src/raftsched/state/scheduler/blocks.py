@@ -148,13 +148,18 @@ class ReadyBlocks:
             return
         blocks, self._sparse = [self._blocks[handle] for handle in sorted(self._sparse)], set()
         kept = self._pending_records([block.head.number for block in blocks if block.live][:MOST_REWRITTEN], statuses)
+        # The digest depends on the order of writes, so the emptied blocks are deleted before the next one is written.
+        emptied: list[bytes] = []
         for block in blocks:
             if not block.live:
-                self._writer.delete(self._table, keys.pack_id(block.head.number))
+                emptied.append(keys.pack_id(block.head.number))
                 del self._blocks[block.head.number & _HANDLE_MASK]
             elif block.head.number in kept:
+                self._writer.delete_each(self._table, emptied)
+                emptied.clear()
                 block.head = block.head._replace(rewrite_at=block.live // SPARSE)
                 self._write(block.head, kept[block.head.number])
+        self._writer.delete_each(self._table, emptied)
 
     def _pending_records(self, numbers: list[int], statuses: Statuses) -> dict[int, Records]:
         """Reads these blocks. It asks for all statuses at once, because each call searches the whole pointer log."""

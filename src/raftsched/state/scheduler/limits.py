@@ -427,8 +427,9 @@ class Limits:
     def _by_slot(self, profiles: ProfileColumns) -> dict[int, int]:
         slots = self._by_tenant(profiles) if self._counts_tenants else {}
         for traits, count in (counts := profiles.counts).items():
-            for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler):
-                slots[slot] = slots[slot] + count if slot in slots else count
+            queue, handler = _QUEUE | traits.queue, _HANDLER | traits.handler
+            slots[queue] = slots.get(queue, 0) + count
+            slots[handler] = slots.get(handler, 0) + count
         if any(map(_HAS_KEY, counts)):
             slots.update(arrays.counts_by_value(profiles["concurrency_key"] | _KEY))
             # Concurrency key 0 means that the profile has no key.

@@ -27,11 +27,8 @@ STATUS_BITS = 8
 # A full page, with LMDB's header, fits into 4 KiB.
 PAGE_IDS = 500
 ENTRIES_PER_PAGE = 64
-# A checkpoint waits for at least this many entries, which share its fixed cost. Most executions have then been leased
-# and acknowledged, so that their pages are written once, and their earlier blocks are freed whole.
-CHECKPOINT_ENTRIES = 8_192
-# A log of this length slows readers down, and gets a checkpoint in time even if it does not grow.
-LONG_LOG_ENTRIES = 512
+# A checkpoint waits for at least this many entries, which share its fixed cost.
+FEWEST_ENTRIES = 512
 # A log with this many pages or entries gets a checkpoint even with few entries per page. That bounds the time of a
 # checkpoint, and of reading the log.
 MOST_PAGES, MOST_ENTRIES = 4_096, 1 << 17
@@ -145,10 +142,11 @@ class Pointers(PointerReader):
     def log_entries(self) -> int:
         return self._log.ids.values.size
 
-    def needs_checkpoint(self, fewest_entries: int) -> bool:
+    @property
+    def needs_checkpoint(self) -> bool:
         log = self._log
         entries, pages = log.ids.values.size, len(log.pages)
-        is_worthwhile = entries >= fewest_entries and entries >= ENTRIES_PER_PAGE * pages
+        is_worthwhile = entries >= FEWEST_ENTRIES and entries >= ENTRIES_PER_PAGE * pages
         return is_worthwhile or entries >= MOST_ENTRIES or pages >= MOST_PAGES
 
     @property

@@ -15,7 +15,7 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import BlockWriter
 from raftsched.store.executions.cache import ExecutionCache
-from raftsched.store.executions.pointers import CHECKPOINT_ENTRIES, LONG_LOG_ENTRIES, STATUS_BITS, Pointers
+from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
 from raftsched.store.executions.repacking import Repacker
 from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader, count_removed, in_order
 from raftsched.store.id_ranges import ranges_in
@@ -46,8 +46,6 @@ class Executions(ExecutionReader):
     """
 
     blocks_type = BlockWriter
-    # The context sets it from the level.
-    checkpoint_entries = CHECKPOINT_ENTRIES
 
     def __init__(self, writer: Writer, events: Events) -> None:
         super().__init__(writer)
@@ -169,7 +167,7 @@ class Executions(ExecutionReader):
 
     def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
         self._pointers.change(batch.ids, self._append_blocks(batch, results))
-        if self._pointers.needs_checkpoint(self.checkpoint_entries):
+        if self._pointers.needs_checkpoint:
             self.checkpoint()
 
     def _append_blocks(self, batch: ExecutionBatch, results: Sequence[bytes]) -> Ints:
@@ -216,7 +214,7 @@ class Executions(ExecutionReader):
     @property
     def has_long_log(self) -> bool:
         """Whether the pointer log is long enough to slow readers down."""
-        return self._pointers.log_entries >= LONG_LOG_ENTRIES
+        return self._pointers.log_entries >= FEWEST_ENTRIES
 
     def checkpoint(self) -> None:
         if self._pointers.log_entries:

@@ -54,7 +54,7 @@ def check_reads(node: Node, model: Model, rng: random.Random) -> None:
     assert columns.each(lambda traits: traits.queue).tolist() == [catalog.find_queue(model[job].queue) for job in jobs]
     assert [*columns.counts.items()] == [*Counter(catalog.traits_of(ids.tolist())).items()]
     encoded, tenants = catalog.worker_settings(ids)
-    assert tenants == [model[job].tenant for job in jobs]
+    assert [*tenants] == [model[job].tenant for job in jobs]
     kinds = [*map(worker_pb2.JobKind.FromString, encoded)]
     for name in ("namespace", "queue", "max_attempts"):
         assert [getattr(kind, name) for kind in kinds] == [getattr(model[job], name) for job in jobs]
@@ -108,4 +108,4 @@ def test_tenants_and_concurrency_keys_share_one_stored_and_decoded_copy_of_the_s
     ids = arrays.id_range(1, 100)
     assert len({*map(id, node.machine.catalog.columns(ids).settings())}) == 1
     kinds, tenants = node.machine.catalog.worker_settings(ids)
-    assert (len(set(kinds)), tenants) == (1, [f"t{n % 3}" for n in range(100)])
+    assert (len(set(kinds)), [*tenants]) == (1, [f"t{n % 3}" for n in range(100)])

@@ -252,7 +252,7 @@ def _containers(root: object) -> Iterator[tuple[str, int]]:
             yield name, len(value)
             pending.extend((name, item) for item in (value.values() if isinstance(value, Mapping) else value))
         elif isinstance(value, np.ndarray | array | bytearray):
-            yield name, len(value)
+            yield name, len(np.atleast_1d(value))
         if kind := next((one for one in kinds if one.__module__.startswith("raftsched.")), None):
             slots = [slot for one in kinds for slot in getattr(one, "__slots__", ())]
             for attribute in (*getattr(value, "__dict__", ()), *slots):

@@ -223,17 +223,8 @@ def test_a_survivor_keeps_neither_the_results_nor_the_space_of_the_others(kept: 
     kept.check(ExecutionReader(kept.writer), kept.rng)
 
 
-def test_dense_changes_wait_in_the_log_until_they_fill_a_checkpoint(kept: Kept) -> None:
-    ids = [*range(1, pointers.CHECKPOINT_ENTRIES // 2 + 1)]
-    kept.executions.append(kept.new(len(ids)))
-    kept.executions.write(kept.batch(ids, ExecutionState.LEASED))
-    assert kept.stored("pointer_log")
-    kept.executions.write(kept.batch(ids, ExecutionState.RUNNING))
-    assert not kept.stored("pointer_log")
-
-
 def test_scattered_changes_leave_the_pages_alone_until_each_has_several(kept: Kept) -> None:
-    pages, kept.executions.checkpoint_entries = 40, pointers.LONG_LOG_ENTRIES
+    pages = 40
     kept.executions.append(kept.new(pages * pointers.PAGE_IDS))
     before = kept.stored("execution_pointers")
     for offset in range(1, pointers.ENTRIES_PER_PAGE + 1):

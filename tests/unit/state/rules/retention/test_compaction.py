@@ -36,7 +36,7 @@ def test_an_execution_with_a_long_retention_does_not_keep_the_results_of_others(
 
 def test_a_long_pointer_log_does_not_outlast_its_backlog(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pointers, "ENTRIES_PER_PAGE", 10_000)
-    leased = node.run(node.open_session(ttl_ms=60 * MINUTE_MS), pointers.LONG_LOG_ENTRIES)
+    leased = node.run(node.open_session(ttl_ms=60 * MINUTE_MS), pointers.FEWEST_ENTRIES)
     node.ack(leased.token, leased.executions)
     assert node.table("pointer_log")
     run_timers(node, compaction.CHECKPOINT_MS + compaction.SLICE_MS)
