@@ -3,6 +3,7 @@
 Each command then runs once for each tick, although a host is cut off, a line is edited, and the leader is killed.
 """
 
+import getpass
 import json
 import os
 import re
@@ -109,7 +110,7 @@ def test_every_command_runs_once_for_each_tick(operator: Operator) -> None:
         (home / "crontab").write_text(crontab_of(home, run_s))
         operator.type(operator.add_host.replace("db1", host))
         installed = json.loads((home / "installed").read_text())
-        Path(installed["secrets"]).write_text(f"PGPASSWORD={PASSWORD}\n")
+        Path(installed["user_secrets"], f"{getpass.getuser()}.env").write_text(f"PGPASSWORD={PASSWORD}\n")
         operator.start(host, namespace, f"exec {installed['command']}")
     until(lambda: time.time() % 60 < 35, "it is early in a minute", 60)
     for host in HOSTS:

@@ -71,6 +71,9 @@ const (
 	AlertKind_ALERT_KIND_SIZE_BUDGET AlertKind = 43
 	// A circuit breaker is open. From cluster level 6 on.
 	AlertKind_ALERT_KIND_CIRCUIT_OPEN AlertKind = 45
+	// A shell job's command has succeeded, but has written to standard error. Unlike other alarms, it is about a job, and
+	// belongs to that job's namespace. It lasts until a later run is clean. From cluster level 7 on.
+	AlertKind_ALERT_KIND_STANDARD_ERROR AlertKind = 46
 )
 
 // Enum value maps for AlertKind.
@@ -98,6 +101,7 @@ var (
 		42: "ALERT_KIND_DISK_FILLING",
 		43: "ALERT_KIND_SIZE_BUDGET",
 		45: "ALERT_KIND_CIRCUIT_OPEN",
+		46: "ALERT_KIND_STANDARD_ERROR",
 	}
 	AlertKind_value = map[string]int32{
 		"ALERT_KIND_UNSPECIFIED":           0,
@@ -122,6 +126,7 @@ var (
 		"ALERT_KIND_DISK_FILLING":          42,
 		"ALERT_KIND_SIZE_BUDGET":           43,
 		"ALERT_KIND_CIRCUIT_OPEN":          45,
+		"ALERT_KIND_STANDARD_ERROR":        46,
 	}
 )
 
@@ -344,8 +349,8 @@ type Alert struct {
 	// The namespace and name of the rule; empty for a cluster alarm.
 	Namespace string `protobuf:"bytes,7,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Rule      string `protobuf:"bytes,8,opt,name=rule,proto3" json:"rule,omitempty"`
-	// 0 for a cluster alarm, and for a summary alert. A summary alert covers the remaining jobs when too many breach a
-	// rule at once to be reported one by one.
+	// 0 for a cluster alarm other than STANDARD_ERROR, and for a summary alert. A summary alert covers the remaining jobs
+	// when too many breach a rule at once to be reported one by one.
 	JobId   uint64 `protobuf:"varint,9,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	JobName string `protobuf:"bytes,10,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
 	// The execution that caused the alert, if any. If this execution stops breaching the rule while another keeps the
@@ -2325,7 +2330,7 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"deliveries\x18\x01 \x03(\v2\x1b.raftsched.v1.AlertDeliveryR\n" +
 	"deliveries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\x8a\x05\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\xa9\x05\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ALERT_KIND_STARTS_LATE\x10\x01\x12\x1c\n" +
@@ -2348,7 +2353,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)\x12\x1b\n" +
 	"\x17ALERT_KIND_DISK_FILLING\x10*\x12\x1a\n" +
 	"\x16ALERT_KIND_SIZE_BUDGET\x10+\x12\x1b\n" +
-	"\x17ALERT_KIND_CIRCUIT_OPEN\x10-*t\n" +
+	"\x17ALERT_KIND_CIRCUIT_OPEN\x10-\x12\x1d\n" +
+	"\x19ALERT_KIND_STANDARD_ERROR\x10.*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALERT_END_JOB_SUCCEEDED\x10\x01\x12\x17\n" +

@@ -284,6 +284,10 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_STALLED HealthProblemKind = 31
 	// The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_LINK HealthProblemKind = 32
+	// A shell job's command has succeeded, but has written to standard error. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_STANDARD_ERROR HealthProblemKind = 33
+	// A worker reports a fault of its own configuration, such as a bad line in an environment file. Since 0.7.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_WARNING HealthProblemKind = 34
 	// Jobs are being retried, or have a dead letter and no success since.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
@@ -315,6 +319,8 @@ var (
 		30: "HEALTH_PROBLEM_KIND_WORKER_ABSENT",
 		31: "HEALTH_PROBLEM_KIND_WORKER_STALLED",
 		32: "HEALTH_PROBLEM_KIND_LINK",
+		33: "HEALTH_PROBLEM_KIND_STANDARD_ERROR",
+		34: "HEALTH_PROBLEM_KIND_WORKER_WARNING",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8:  "HEALTH_PROBLEM_KIND_ALERT",
@@ -336,6 +342,8 @@ var (
 		"HEALTH_PROBLEM_KIND_WORKER_ABSENT":         30,
 		"HEALTH_PROBLEM_KIND_WORKER_STALLED":        31,
 		"HEALTH_PROBLEM_KIND_LINK":                  32,
+		"HEALTH_PROBLEM_KIND_STANDARD_ERROR":        33,
+		"HEALTH_PROBLEM_KIND_WORKER_WARNING":        34,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
 		"HEALTH_PROBLEM_KIND_ALERT":                 8,
@@ -3165,7 +3173,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xc9\x05\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\x99\x06\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3178,7 +3186,9 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"!HEALTH_PROBLEM_KIND_HANDLER_PACED\x10\x16\x12%\n" +
 	"!HEALTH_PROBLEM_KIND_WORKER_ABSENT\x10\x1e\x12&\n" +
 	"\"HEALTH_PROBLEM_KIND_WORKER_STALLED\x10\x1f\x12\x1c\n" +
-	"\x18HEALTH_PROBLEM_KIND_LINK\x10 \x12\x1f\n" +
+	"\x18HEALTH_PROBLEM_KIND_LINK\x10 \x12&\n" +
+	"\"HEALTH_PROBLEM_KIND_STANDARD_ERROR\x10!\x12&\n" +
+	"\"HEALTH_PROBLEM_KIND_WORKER_WARNING\x10\"\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +

@@ -2005,13 +2005,17 @@ type FailureGroup struct {
 	Handlers []string `protobuf:"bytes,9,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// Up to 10 of the workflows' steps that failed, the latest first.
 	Steps []*FailedStep `protobuf:"bytes,10,rep,name=steps,proto3" json:"steps,omitempty"`
-	// The handler. For a shell command, it is the job's name, or the program of a one-off. Empty below cluster level 6.
+	// The handler. For a shell command, it is the job's name, the program of a one-off, or from level 7 on the command of
+	// an imported crontab line. Empty below cluster level 6.
 	Task string `protobuf:"bytes,11,opt,name=task,proto3" json:"task,omitempty"`
 	// The line of the example's error that the pattern comes from. Since 0.6.0.
 	Message string `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
 	// The 10 workers with the most failures, in that order, and the number of all workers with any. Since 0.6.0.
-	Workers       []*FailedWorker `protobuf:"bytes,13,rep,name=workers,proto3" json:"workers,omitempty"`
-	WorkerCount   uint32          `protobuf:"varint,14,opt,name=worker_count,json=workerCount,proto3" json:"worker_count,omitempty"`
+	Workers     []*FailedWorker `protobuf:"bytes,13,rep,name=workers,proto3" json:"workers,omitempty"`
+	WorkerCount uint32          `protobuf:"varint,14,opt,name=worker_count,json=workerCount,proto3" json:"worker_count,omitempty"`
+	// The group has the imported crontab lines that exited with 1 in silence, as `test … && work` does when it has no
+	// work. It is ranked last. Since 0.7.0.
+	IsMinor       bool `protobuf:"varint,15,opt,name=is_minor,json=isMinor,proto3" json:"is_minor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2142,6 +2146,13 @@ func (x *FailureGroup) GetWorkerCount() uint32 {
 		return x.WorkerCount
 	}
 	return 0
+}
+
+func (x *FailureGroup) GetIsMinor() bool {
+	if x != nil {
+		return x.IsMinor
+	}
+	return false
 }
 
 // A worker, and the number of executions in a FailureGroup whose last failure was on it.
@@ -4100,7 +4111,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\fdead_letters\x18\x01 \x03(\v2\x18.raftsched.v1.DeadLetterR\vdeadLetters\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\x8c\x04\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\xa7\x04\n" +
 	"\fFailureGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
@@ -4118,7 +4129,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x04task\x18\v \x01(\tR\x04task\x12\x18\n" +
 	"\amessage\x18\f \x01(\tR\amessage\x124\n" +
 	"\aworkers\x18\r \x03(\v2\x1a.raftsched.v1.FailedWorkerR\aworkers\x12!\n" +
-	"\fworker_count\x18\x0e \x01(\rR\vworkerCount\"8\n" +
+	"\fworker_count\x18\x0e \x01(\rR\vworkerCount\x12\x19\n" +
+	"\bis_minor\x18\x0f \x01(\bR\aisMinor\"8\n" +
 	"\fFailedWorker\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\"[\n" +

@@ -1276,6 +1276,211 @@ func (x *ResumeQueueResponse) GetIndex() uint64 {
 	return 0
 }
 
+type ListHostsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty means "default".
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Up to 10,000 queues to judge, which need not have jobs yet. Without any, the response has the namespace's hosts: the
+	// queues with scheduled shell jobs that are named QUEUE/….
+	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
+	// The handler that the named queues need. Empty means "shell.run".
+	Handler       string       `protobuf:"bytes,3,opt,name=handler,proto3" json:"handler,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHostsRequest) Reset() {
+	*x = ListHostsRequest{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHostsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHostsRequest) ProtoMessage() {}
+
+func (x *ListHostsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHostsRequest.ProtoReflect.Descriptor instead.
+func (*ListHostsRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ListHostsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListHostsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *ListHostsRequest) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ListHostsRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type ListHostsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of `names`, or else by name.
+	Hosts         []*Host `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	Index         uint64  `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHostsResponse) Reset() {
+	*x = ListHostsResponse{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHostsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHostsResponse) ProtoMessage() {}
+
+func (x *ListHostsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHostsResponse.ProtoReflect.Descriptor instead.
+func (*ListHostsResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListHostsResponse) GetHosts() []*Host {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *ListHostsResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type Host struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A sentence if the host cannot run its jobs, and otherwise empty.
+	Problem string `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
+	// A worker takes the handler's jobs from the queue, and is neither draining nor absent.
+	HasWorker bool `protobuf:"varint,3,opt,name=has_worker,json=hasWorker,proto3" json:"has_worker,omitempty"`
+	// The queue is paused.
+	Paused bool `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
+	// A worker has lost contact during a run, and the cluster still waits for it.
+	Absent        bool `protobuf:"varint,5,opt,name=absent,proto3" json:"absent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Host) Reset() {
+	*x = Host{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Host) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Host) ProtoMessage() {}
+
+func (x *Host) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Host.ProtoReflect.Descriptor instead.
+func (*Host) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Host) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Host) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *Host) GetHasWorker() bool {
+	if x != nil {
+		return x.HasWorker
+	}
+	return false
+}
+
+func (x *Host) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *Host) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
 type ListWorkersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1–1,000; 100 when 0.
@@ -1290,7 +1495,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1507,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1520,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListWorkersRequest) GetPageSize() uint32 {
@@ -1359,7 +1564,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1576,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1589,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*Worker {
@@ -1437,7 +1642,7 @@ type ListHandlerStatsRequest struct {
 
 func (x *ListHandlerStatsRequest) Reset() {
 	*x = ListHandlerStatsRequest{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1654,7 @@ func (x *ListHandlerStatsRequest) String() string {
 func (*ListHandlerStatsRequest) ProtoMessage() {}
 
 func (x *ListHandlerStatsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[20]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1667,7 @@ func (x *ListHandlerStatsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHandlerStatsRequest.ProtoReflect.Descriptor instead.
 func (*ListHandlerStatsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListHandlerStatsRequest) GetPageSize() uint32 {
@@ -1537,7 +1742,7 @@ type ListHandlerStatsResponse struct {
 
 func (x *ListHandlerStatsResponse) Reset() {
 	*x = ListHandlerStatsResponse{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1754,7 @@ func (x *ListHandlerStatsResponse) String() string {
 func (*ListHandlerStatsResponse) ProtoMessage() {}
 
 func (x *ListHandlerStatsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[21]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1767,7 @@ func (x *ListHandlerStatsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHandlerStatsResponse.ProtoReflect.Descriptor instead.
 func (*ListHandlerStatsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListHandlerStatsResponse) GetHandlers() []*HandlerStats {
@@ -1625,7 +1830,7 @@ type HandlerPeriods struct {
 
 func (x *HandlerPeriods) Reset() {
 	*x = HandlerPeriods{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1842,7 @@ func (x *HandlerPeriods) String() string {
 func (*HandlerPeriods) ProtoMessage() {}
 
 func (x *HandlerPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[22]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1855,7 @@ func (x *HandlerPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandlerPeriods.ProtoReflect.Descriptor instead.
 func (*HandlerPeriods) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HandlerPeriods) GetPeriod() *durationpb.Duration {
@@ -1705,7 +1910,7 @@ type HandlerStats struct {
 
 func (x *HandlerStats) Reset() {
 	*x = HandlerStats{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1922,7 @@ func (x *HandlerStats) String() string {
 func (*HandlerStats) ProtoMessage() {}
 
 func (x *HandlerStats) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[23]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1935,7 @@ func (x *HandlerStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandlerStats.ProtoReflect.Descriptor instead.
 func (*HandlerStats) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HandlerStats) GetNamespace() string {
@@ -1798,7 +2003,7 @@ type HandlerFigures struct {
 
 func (x *HandlerFigures) Reset() {
 	*x = HandlerFigures{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +2015,7 @@ func (x *HandlerFigures) String() string {
 func (*HandlerFigures) ProtoMessage() {}
 
 func (x *HandlerFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[24]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +2028,7 @@ func (x *HandlerFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandlerFigures.ProtoReflect.Descriptor instead.
 func (*HandlerFigures) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HandlerFigures) GetAttempts() uint64 {
@@ -1900,7 +2105,7 @@ type Slowdown struct {
 
 func (x *Slowdown) Reset() {
 	*x = Slowdown{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2117,7 @@ func (x *Slowdown) String() string {
 func (*Slowdown) ProtoMessage() {}
 
 func (x *Slowdown) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[25]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2130,7 @@ func (x *Slowdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slowdown.ProtoReflect.Descriptor instead.
 func (*Slowdown) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Slowdown) GetFactor() float64 {
@@ -1984,7 +2189,7 @@ type HandlerSteps struct {
 
 func (x *HandlerSteps) Reset() {
 	*x = HandlerSteps{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2201,7 @@ func (x *HandlerSteps) String() string {
 func (*HandlerSteps) ProtoMessage() {}
 
 func (x *HandlerSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[26]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2214,7 @@ func (x *HandlerSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandlerSteps.ProtoReflect.Descriptor instead.
 func (*HandlerSteps) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HandlerSteps) GetAttempts() []float64 {
@@ -2144,7 +2349,22 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\v_request_id\"\\\n" +
 	"\x13ResumeQueueResponse\x12/\n" +
 	"\x05queue\x18\x01 \x01(\v2\x19.raftsched.v1.QueueStatusR\x05queue\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x95\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x8f\x01\n" +
+	"\x10ListHostsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x18\n" +
+	"\ahandler\x18\x03 \x01(\tR\ahandler\x12-\n" +
+	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"S\n" +
+	"\x11ListHostsResponse\x12(\n" +
+	"\x05hosts\x18\x01 \x03(\v2\x12.raftsched.v1.HostR\x05hosts\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x83\x01\n" +
+	"\x04Host\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1d\n" +
+	"\n" +
+	"has_worker\x18\x03 \x01(\bR\thasWorker\x12\x16\n" +
+	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x16\n" +
+	"\x06absent\x18\x05 \x01(\bR\x06absent\"\x95\x01\n" +
 	"\x12ListWorkersRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -2222,7 +2442,7 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\x12HANDLER_ORDER_WAIT\x10\x05\x12\x18\n" +
 	"\x14HANDLER_ORDER_MEDIAN\x10\x06\x12\x15\n" +
 	"\x11HANDLER_ORDER_P95\x10\a\x12\x16\n" +
-	"\x12HANDLER_ORDER_NAME\x10\b2\x94\x06\n" +
+	"\x12HANDLER_ORDER_NAME\x10\b2\xe2\x06\n" +
 	"\fQueueService\x12O\n" +
 	"\n" +
 	"ListQueues\x12\x1f.raftsched.v1.ListQueuesRequest\x1a .raftsched.v1.ListQueuesResponse\x12I\n" +
@@ -2233,7 +2453,8 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"PauseQueue\x12\x1f.raftsched.v1.PauseQueueRequest\x1a .raftsched.v1.PauseQueueResponse\x12R\n" +
 	"\vResumeQueue\x12 .raftsched.v1.ResumeQueueRequest\x1a!.raftsched.v1.ResumeQueueResponse\x12R\n" +
-	"\vListWorkers\x12 .raftsched.v1.ListWorkersRequest\x1a!.raftsched.v1.ListWorkersResponse\x12a\n" +
+	"\vListWorkers\x12 .raftsched.v1.ListWorkersRequest\x1a!.raftsched.v1.ListWorkersResponse\x12L\n" +
+	"\tListHosts\x12\x1e.raftsched.v1.ListHostsRequest\x1a\x1f.raftsched.v1.ListHostsResponse\x12a\n" +
 	"\x10ListHandlerStats\x12%.raftsched.v1.ListHandlerStatsRequest\x1a&.raftsched.v1.ListHandlerStatsResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"QueueProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
@@ -2251,7 +2472,7 @@ func file_raftsched_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_raftsched_v1_queue_proto_goTypes = []any{
 	(HandlerOrder)(0),                // 0: raftsched.v1.HandlerOrder
 	(*QueueStatus)(nil),              // 1: raftsched.v1.QueueStatus
@@ -2272,87 +2493,94 @@ var file_raftsched_v1_queue_proto_goTypes = []any{
 	(*PauseQueueResponse)(nil),       // 16: raftsched.v1.PauseQueueResponse
 	(*ResumeQueueRequest)(nil),       // 17: raftsched.v1.ResumeQueueRequest
 	(*ResumeQueueResponse)(nil),      // 18: raftsched.v1.ResumeQueueResponse
-	(*ListWorkersRequest)(nil),       // 19: raftsched.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),      // 20: raftsched.v1.ListWorkersResponse
-	(*ListHandlerStatsRequest)(nil),  // 21: raftsched.v1.ListHandlerStatsRequest
-	(*ListHandlerStatsResponse)(nil), // 22: raftsched.v1.ListHandlerStatsResponse
-	(*HandlerPeriods)(nil),           // 23: raftsched.v1.HandlerPeriods
-	(*HandlerStats)(nil),             // 24: raftsched.v1.HandlerStats
-	(*HandlerFigures)(nil),           // 25: raftsched.v1.HandlerFigures
-	(*Slowdown)(nil),                 // 26: raftsched.v1.Slowdown
-	(*HandlerSteps)(nil),             // 27: raftsched.v1.HandlerSteps
-	(*durationpb.Duration)(nil),      // 28: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),    // 29: google.protobuf.Timestamp
-	(*ReadOptions)(nil),              // 30: raftsched.v1.ReadOptions
-	(*Worker)(nil),                   // 31: raftsched.v1.Worker
+	(*ListHostsRequest)(nil),         // 19: raftsched.v1.ListHostsRequest
+	(*ListHostsResponse)(nil),        // 20: raftsched.v1.ListHostsResponse
+	(*Host)(nil),                     // 21: raftsched.v1.Host
+	(*ListWorkersRequest)(nil),       // 22: raftsched.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),      // 23: raftsched.v1.ListWorkersResponse
+	(*ListHandlerStatsRequest)(nil),  // 24: raftsched.v1.ListHandlerStatsRequest
+	(*ListHandlerStatsResponse)(nil), // 25: raftsched.v1.ListHandlerStatsResponse
+	(*HandlerPeriods)(nil),           // 26: raftsched.v1.HandlerPeriods
+	(*HandlerStats)(nil),             // 27: raftsched.v1.HandlerStats
+	(*HandlerFigures)(nil),           // 28: raftsched.v1.HandlerFigures
+	(*Slowdown)(nil),                 // 29: raftsched.v1.Slowdown
+	(*HandlerSteps)(nil),             // 30: raftsched.v1.HandlerSteps
+	(*durationpb.Duration)(nil),      // 31: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),    // 32: google.protobuf.Timestamp
+	(*ReadOptions)(nil),              // 33: raftsched.v1.ReadOptions
+	(*Worker)(nil),                   // 34: raftsched.v1.Worker
 }
 var file_raftsched_v1_queue_proto_depIdxs = []int32{
-	28, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
+	31, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
 	2,  // 1: raftsched.v1.QueueStatus.rates:type_name -> raftsched.v1.QueueRates
 	3,  // 2: raftsched.v1.QueueStatus.pause:type_name -> raftsched.v1.QueuePause
-	29, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
-	30, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
+	32, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
+	33, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
 	1,  // 5: raftsched.v1.ListQueuesResponse.queues:type_name -> raftsched.v1.QueueStatus
-	30, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
+	33, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
 	1,  // 7: raftsched.v1.GetQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	30, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
+	33, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
 	10, // 9: raftsched.v1.GetQueueHistoryResponse.steps:type_name -> raftsched.v1.QueueHistoryStep
-	28, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
-	29, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
-	28, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
-	28, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
-	28, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
-	28, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
-	30, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
-	30, // 17: raftsched.v1.GetDemandRequest.read:type_name -> raftsched.v1.ReadOptions
+	31, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
+	32, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
+	31, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
+	31, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
+	31, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
+	31, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
+	33, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
+	33, // 17: raftsched.v1.GetDemandRequest.read:type_name -> raftsched.v1.ReadOptions
 	1,  // 18: raftsched.v1.PauseQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
 	1,  // 19: raftsched.v1.ResumeQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	30, // 20: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
-	31, // 21: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
-	30, // 22: raftsched.v1.ListHandlerStatsRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 23: raftsched.v1.ListHandlerStatsRequest.order:type_name -> raftsched.v1.HandlerOrder
-	28, // 24: raftsched.v1.ListHandlerStatsRequest.period:type_name -> google.protobuf.Duration
-	24, // 25: raftsched.v1.ListHandlerStatsResponse.handlers:type_name -> raftsched.v1.HandlerStats
-	23, // 26: raftsched.v1.ListHandlerStatsResponse.periods:type_name -> raftsched.v1.HandlerPeriods
-	28, // 27: raftsched.v1.HandlerPeriods.period:type_name -> google.protobuf.Duration
-	29, // 28: raftsched.v1.HandlerPeriods.before_time:type_name -> google.protobuf.Timestamp
-	29, // 29: raftsched.v1.HandlerPeriods.start_time:type_name -> google.protobuf.Timestamp
-	29, // 30: raftsched.v1.HandlerPeriods.end_time:type_name -> google.protobuf.Timestamp
-	29, // 31: raftsched.v1.HandlerPeriods.step_times:type_name -> google.protobuf.Timestamp
-	25, // 32: raftsched.v1.HandlerStats.current:type_name -> raftsched.v1.HandlerFigures
-	25, // 33: raftsched.v1.HandlerStats.before:type_name -> raftsched.v1.HandlerFigures
-	26, // 34: raftsched.v1.HandlerStats.slowdown:type_name -> raftsched.v1.Slowdown
-	27, // 35: raftsched.v1.HandlerStats.steps:type_name -> raftsched.v1.HandlerSteps
-	28, // 36: raftsched.v1.HandlerFigures.mean_wait:type_name -> google.protobuf.Duration
-	28, // 37: raftsched.v1.HandlerFigures.median:type_name -> google.protobuf.Duration
-	28, // 38: raftsched.v1.HandlerFigures.p95:type_name -> google.protobuf.Duration
-	28, // 39: raftsched.v1.HandlerFigures.slot_time:type_name -> google.protobuf.Duration
-	29, // 40: raftsched.v1.Slowdown.start_time:type_name -> google.protobuf.Timestamp
-	28, // 41: raftsched.v1.Slowdown.median:type_name -> google.protobuf.Duration
-	28, // 42: raftsched.v1.Slowdown.earlier_median:type_name -> google.protobuf.Duration
-	4,  // 43: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
-	6,  // 44: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
-	8,  // 45: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
-	11, // 46: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
-	13, // 47: raftsched.v1.QueueService.GetDemand:input_type -> raftsched.v1.GetDemandRequest
-	15, // 48: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
-	17, // 49: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
-	19, // 50: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
-	21, // 51: raftsched.v1.QueueService.ListHandlerStats:input_type -> raftsched.v1.ListHandlerStatsRequest
-	5,  // 52: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
-	7,  // 53: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
-	9,  // 54: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
-	12, // 55: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
-	14, // 56: raftsched.v1.QueueService.GetDemand:output_type -> raftsched.v1.GetDemandResponse
-	16, // 57: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
-	18, // 58: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
-	20, // 59: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
-	22, // 60: raftsched.v1.QueueService.ListHandlerStats:output_type -> raftsched.v1.ListHandlerStatsResponse
-	52, // [52:61] is the sub-list for method output_type
-	43, // [43:52] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	33, // 20: raftsched.v1.ListHostsRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 21: raftsched.v1.ListHostsResponse.hosts:type_name -> raftsched.v1.Host
+	33, // 22: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
+	34, // 23: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
+	33, // 24: raftsched.v1.ListHandlerStatsRequest.read:type_name -> raftsched.v1.ReadOptions
+	0,  // 25: raftsched.v1.ListHandlerStatsRequest.order:type_name -> raftsched.v1.HandlerOrder
+	31, // 26: raftsched.v1.ListHandlerStatsRequest.period:type_name -> google.protobuf.Duration
+	27, // 27: raftsched.v1.ListHandlerStatsResponse.handlers:type_name -> raftsched.v1.HandlerStats
+	26, // 28: raftsched.v1.ListHandlerStatsResponse.periods:type_name -> raftsched.v1.HandlerPeriods
+	31, // 29: raftsched.v1.HandlerPeriods.period:type_name -> google.protobuf.Duration
+	32, // 30: raftsched.v1.HandlerPeriods.before_time:type_name -> google.protobuf.Timestamp
+	32, // 31: raftsched.v1.HandlerPeriods.start_time:type_name -> google.protobuf.Timestamp
+	32, // 32: raftsched.v1.HandlerPeriods.end_time:type_name -> google.protobuf.Timestamp
+	32, // 33: raftsched.v1.HandlerPeriods.step_times:type_name -> google.protobuf.Timestamp
+	28, // 34: raftsched.v1.HandlerStats.current:type_name -> raftsched.v1.HandlerFigures
+	28, // 35: raftsched.v1.HandlerStats.before:type_name -> raftsched.v1.HandlerFigures
+	29, // 36: raftsched.v1.HandlerStats.slowdown:type_name -> raftsched.v1.Slowdown
+	30, // 37: raftsched.v1.HandlerStats.steps:type_name -> raftsched.v1.HandlerSteps
+	31, // 38: raftsched.v1.HandlerFigures.mean_wait:type_name -> google.protobuf.Duration
+	31, // 39: raftsched.v1.HandlerFigures.median:type_name -> google.protobuf.Duration
+	31, // 40: raftsched.v1.HandlerFigures.p95:type_name -> google.protobuf.Duration
+	31, // 41: raftsched.v1.HandlerFigures.slot_time:type_name -> google.protobuf.Duration
+	32, // 42: raftsched.v1.Slowdown.start_time:type_name -> google.protobuf.Timestamp
+	31, // 43: raftsched.v1.Slowdown.median:type_name -> google.protobuf.Duration
+	31, // 44: raftsched.v1.Slowdown.earlier_median:type_name -> google.protobuf.Duration
+	4,  // 45: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
+	6,  // 46: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
+	8,  // 47: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
+	11, // 48: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
+	13, // 49: raftsched.v1.QueueService.GetDemand:input_type -> raftsched.v1.GetDemandRequest
+	15, // 50: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
+	17, // 51: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
+	22, // 52: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
+	19, // 53: raftsched.v1.QueueService.ListHosts:input_type -> raftsched.v1.ListHostsRequest
+	24, // 54: raftsched.v1.QueueService.ListHandlerStats:input_type -> raftsched.v1.ListHandlerStatsRequest
+	5,  // 55: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
+	7,  // 56: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
+	9,  // 57: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
+	12, // 58: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
+	14, // 59: raftsched.v1.QueueService.GetDemand:output_type -> raftsched.v1.GetDemandResponse
+	16, // 60: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
+	18, // 61: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
+	23, // 62: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
+	20, // 63: raftsched.v1.QueueService.ListHosts:output_type -> raftsched.v1.ListHostsResponse
+	25, // 64: raftsched.v1.QueueService.ListHandlerStats:output_type -> raftsched.v1.ListHandlerStatsResponse
+	55, // [55:65] is the sub-list for method output_type
+	45, // [45:55] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_queue_proto_init() }
@@ -2371,7 +2599,7 @@ func file_raftsched_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_queue_proto_rawDesc), len(file_raftsched_v1_queue_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const (
 	QueueService_PauseQueue_FullMethodName       = "/raftsched.v1.QueueService/PauseQueue"
 	QueueService_ResumeQueue_FullMethodName      = "/raftsched.v1.QueueService/ResumeQueue"
 	QueueService_ListWorkers_FullMethodName      = "/raftsched.v1.QueueService/ListWorkers"
+	QueueService_ListHosts_FullMethodName        = "/raftsched.v1.QueueService/ListHosts"
 	QueueService_ListHandlerStats_FullMethodName = "/raftsched.v1.QueueService/ListHandlerStats"
 )
 
@@ -56,6 +57,8 @@ type QueueServiceClient interface {
 	ResumeQueue(ctx context.Context, in *ResumeQueueRequest, opts ...grpc.CallOption) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(ctx context.Context, in *ListWorkersRequest, opts ...grpc.CallOption) (*ListWorkersResponse, error)
+	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+	ListHosts(ctx context.Context, in *ListHostsRequest, opts ...grpc.CallOption) (*ListHostsResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
 	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
 	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
@@ -150,6 +153,16 @@ func (c *queueServiceClient) ListWorkers(ctx context.Context, in *ListWorkersReq
 	return out, nil
 }
 
+func (c *queueServiceClient) ListHosts(ctx context.Context, in *ListHostsRequest, opts ...grpc.CallOption) (*ListHostsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListHostsResponse)
+	err := c.cc.Invoke(ctx, QueueService_ListHosts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *queueServiceClient) ListHandlerStats(ctx context.Context, in *ListHandlerStatsRequest, opts ...grpc.CallOption) (*ListHandlerStatsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListHandlerStatsResponse)
@@ -186,6 +199,8 @@ type QueueServiceServer interface {
 	ResumeQueue(context.Context, *ResumeQueueRequest) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error)
+	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+	ListHosts(context.Context, *ListHostsRequest) (*ListHostsResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
 	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
 	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
@@ -223,6 +238,9 @@ func (UnimplementedQueueServiceServer) ResumeQueue(context.Context, *ResumeQueue
 }
 func (UnimplementedQueueServiceServer) ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListWorkers not implemented")
+}
+func (UnimplementedQueueServiceServer) ListHosts(context.Context, *ListHostsRequest) (*ListHostsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHosts not implemented")
 }
 func (UnimplementedQueueServiceServer) ListHandlerStats(context.Context, *ListHandlerStatsRequest) (*ListHandlerStatsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListHandlerStats not implemented")
@@ -392,6 +410,24 @@ func _QueueService_ListWorkers_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _QueueService_ListHosts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListHostsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).ListHosts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_ListHosts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).ListHosts(ctx, req.(*ListHostsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _QueueService_ListHandlerStats_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListHandlerStatsRequest)
 	if err := dec(in); err != nil {
@@ -448,6 +484,10 @@ var QueueService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListWorkers",
 			Handler:    _QueueService_ListWorkers_Handler,
+		},
+		{
+			MethodName: "ListHosts",
+			Handler:    _QueueService_ListHosts_Handler,
 		},
 		{
 			MethodName: "ListHandlerStats",

@@ -2274,7 +2274,10 @@ type Heartbeat struct {
 	Draining bool `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
 	// True while the worker's reports do not get through although its heartbeats do, and for two minutes after it has
 	// given some up. The cluster names the worker in its health, and prefers other workers. Since 0.7.0.
-	IsStalled     bool `protobuf:"varint,4,opt,name=is_stalled,json=isStalled,proto3" json:"is_stalled,omitempty"`
+	IsStalled bool `protobuf:"varint,4,opt,name=is_stalled,json=isStalled,proto3" json:"is_stalled,omitempty"`
+	// A fault of the worker's own configuration that an operator should fix, or empty. The cluster shows the first 300
+	// characters in its health. Since 0.7.0.
+	Warning       string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2335,6 +2338,13 @@ func (x *Heartbeat) GetIsStalled() bool {
 		return x.IsStalled
 	}
 	return false
+}
+
+func (x *Heartbeat) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with
@@ -2767,9 +2777,12 @@ type Note struct {
 	//
 	// The attempt's whole output is `output_head`, then `omitted_bytes` that the worker has dropped, then `output`. The
 	// two texts may have 1 MiB together; the node cuts more out of their middle.
-	OutputHead    string     `protobuf:"bytes,5,opt,name=output_head,json=outputHead,proto3" json:"output_head,omitempty"`
-	OmittedBytes  uint64     `protobuf:"varint,6,opt,name=omitted_bytes,json=omittedBytes,proto3" json:"omitted_bytes,omitempty"`
-	OutputKind    OutputKind `protobuf:"varint,7,opt,name=output_kind,json=outputKind,proto3,enum=raftsched.v1.OutputKind" json:"output_kind,omitempty"`
+	OutputHead   string     `protobuf:"bytes,5,opt,name=output_head,json=outputHead,proto3" json:"output_head,omitempty"`
+	OmittedBytes uint64     `protobuf:"varint,6,opt,name=omitted_bytes,json=omittedBytes,proto3" json:"omitted_bytes,omitempty"`
+	OutputKind   OutputKind `protobuf:"varint,7,opt,name=output_kind,json=outputKind,proto3,enum=raftsched.v1.OutputKind" json:"output_kind,omitempty"`
+	// Only for a shell command that is about to be reported as a success: what it has written to standard error, of which
+	// the first 300 characters are kept. It raises the alert STANDARD_ERROR. Ignored below level 7. Since 0.7.0.
+	Warning       string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2851,6 +2864,13 @@ func (x *Note) GetOutputKind() OutputKind {
 		return x.OutputKind
 	}
 	return OutputKind_OUTPUT_KIND_UNSPECIFIED
+}
+
+func (x *Note) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // Asks for an attempt's output, because somebody is watching it. The node asks again for more. Since 0.6.0.
@@ -3670,14 +3690,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"is_granted\x18\x01 \x01(\bR\tisGranted\x12\x1b\n" +
 	"\thad_begun\x18\x02 \x01(\bR\bhadBegun\x12\x19\n" +
 	"\x05value\x18\x03 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\x83\x01\n" +
+	"\x06_value\"\x9d\x01\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vheld_tokens\x18\x02 \x03(\x06R\n" +
 	"heldTokens\x12\x1a\n" +
 	"\bdraining\x18\x03 \x01(\bR\bdraining\x12\x1d\n" +
 	"\n" +
-	"is_stalled\x18\x04 \x01(\bR\tisStalled\"%\n" +
+	"is_stalled\x18\x04 \x01(\bR\tisStalled\x12\x18\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"%\n" +
 	"\aRenewed\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\"|\n" +
 	"\x03Ack\x12\x1a\n" +
@@ -3714,7 +3735,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"errorBases\x12\x1d\n" +
 	"\n" +
 	"still_runs\x18\v \x01(\bR\tstillRuns\x12\x18\n" +
-	"\acancels\x18\f \x01(\bR\acancels\"\x92\x02\n" +
+	"\acancels\x18\f \x01(\bR\acancels\"\xac\x02\n" +
 	"\x04Note\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x16\n" +
@@ -3724,7 +3745,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"outputHead\x12#\n" +
 	"\romitted_bytes\x18\x06 \x01(\x04R\fomittedBytes\x129\n" +
 	"\voutput_kind\x18\a \x01(\x0e2\x18.raftsched.v1.OutputKindR\n" +
-	"outputKind\"\xb2\x01\n" +
+	"outputKind\x12\x18\n" +
+	"\awarning\x18\b \x01(\tR\awarning\"\xb2\x01\n" +
 	"\rOutputRequest\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\x04R\arequest\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12!\n" +

@@ -61,7 +61,7 @@ _EXPORTS = {
     "types.bulk_actions": "BulkAction BulkKind BulkMatch BulkPreview BulkRefusal BulkState",
     "types.cluster_values": (
         "Alarm AlarmKind ClusterStatus Kept NodeHealth NodePorts NodeRole NodeStatus Port PortCallers Protection "
-        "ProtectionGap ProtectionGapKind ProtectionState QueueStatus WorkerStatus"
+        "ProtectionGap ProtectionGapKind ProtectionState QueueStatus WorkerStatus Host"
     ),
     "types.ensured": "Ensured EnsureOutcome FieldDifference LimitSpec ResourceKind WorkflowSpec",
     "types.events": "Event EventBatch EventType",
@@ -191,6 +191,7 @@ if TYPE_CHECKING:
         Alarm,
         AlarmKind,
         ClusterStatus,
+        Host,
         Kept,
         NodeHealth,
         NodePorts,
@@ -407,6 +408,7 @@ __all__ = [
     "HandlersStuck",
     "HealthProblem",
     "HealthProblemKind",
+    "Host",
     "IdempotencyConflict",
     "Identity",
     "IfRunning",

@@ -178,6 +178,7 @@ class SyncClient:
     pause_queue = _blocking(Client.pause_queue)
     resume_queue = _blocking(Client.resume_queue)
     workers = _iterating(Client.workers)
+    hosts = _blocking(Client.hosts)
     get = _blocking(Client.get)
     get_by_name = _blocking(Client.get_by_name)
     list = _iterating(Client.list)

@@ -11,6 +11,7 @@ from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, utf8
+from raftsched.model.alerts import ERROR_MAX_LENGTH
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
@@ -350,6 +351,8 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[co
     part_bytes = 0
     for number, note in enumerate(notes):
         output_bytes = _cut_output(note)
+        if note.warning:
+            note.warning = note.warning[:ERROR_MAX_LENGTH]
         if note.HasField("progress"):
             note.progress.message = note.progress.message[:PROGRESS_MESSAGE_MAX_LENGTH]
         try:
@@ -435,6 +438,7 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
         sequence=heartbeat.sequence,
         draining=heartbeat.draining,
         is_stalled=heartbeat.is_stalled,
+        warning=heartbeat.warning[:ERROR_MAX_LENGTH],
     )
     return command_pb2.Command(renew=renew)
 

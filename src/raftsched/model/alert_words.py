@@ -28,6 +28,10 @@ _JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
         "Fix the cause, then run it again: raftsched dead-letter replay {execution}",
     ),
     alert_pb2.ALERT_KIND_SKIPPED: ("skipped an occurrence ({reason})", _SEE_HISTORY),
+    alert_pb2.ALERT_KIND_STANDARD_ERROR: (
+        "has written to standard error, although it has succeeded",
+        "Read its output: raftsched execution get {execution}",
+    ),
 }
 _END_REASONS: dict[int, str] = {
     alert_pb2.ALERT_END_JOB_SUCCEEDED: "A later run has succeeded, but dead letters still wait.",
@@ -62,7 +66,7 @@ def add_text(alert: alert_pb2.Alert) -> alert_pb2.Alert:
 
     A cluster alarm, which has no rule, is stored with its message and gets only the next step.
     """
-    if not alert.rule:
+    if not alert.rule and alert.kind != alert_pb2.ALERT_KIND_STANDARD_ERROR:
         step = _NEXT_STEPS_OF_ALARMS.get(alert.kind, "See the cluster's status: raftsched cluster status")
         alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node, grant=shlex.quote(alert.grant))
     elif not alert.job_id:

@@ -25,6 +25,8 @@ RAISED_PER_WINDOW = 100
 OPEN_PER_RULE = 200
 OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000
+# While this many alerts STANDARD_ERROR are open, no further one is raised.
+WARNINGS_MAX = 5_000
 RESOLVED_KEPT = 10_000
 DELIVERIES_KEPT = 5_000
 ATTEMPTS_KEPT = 5
@@ -69,7 +71,7 @@ class Subject(NamedTuple):
 
 
 def subject_of(alert: alert_pb2.Alert) -> Subject:
-    if alert.rule:
+    if alert.rule or alert.kind == alert_pb2.ALERT_KIND_STANDARD_ERROR:
         return Subject(alert.kind, alert.namespace, alert.rule, alert.job_id)
     return Subject(alert.kind, rule=alert.grant or alert.circuit, node=alert.node, queue=alert.queue)
 

@@ -31,6 +31,10 @@ _VARYING = re.compile(
 )
 # Collapses the runs of * that dates, decimals and IP addresses leave behind.
 _JOINED = re.compile(r"\*(?:[-+:., ]\*)+")
+# The error of a shell command that has exited with 1 and printed nothing.
+SILENT_EXIT = "exit status 1, no output"
+# Redirections of standard error: 2>file, 2>&1, &>file, >&file and |&.
+_HIDES_ERRORS = re.compile(r"2>|&>|>&(?!\d)|\|&")
 
 
 class FailureGroup(NamedTuple):
@@ -38,6 +42,7 @@ class FailureGroup(NamedTuple):
     error_class: str
     pattern: str
     task: str = ""
+    is_minor: bool = False
 
 
 class Task(NamedTuple):
@@ -69,6 +74,16 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
     parts = task.namespace, task.source, task.name, arguments, error_class, pattern
     digest = blake2b("\0".join(parts).encode(), digest_size=GROUP_ID_LENGTH // 2)
     return FailureGroup(digest.hexdigest(), error_class, pattern, task.name[:LINE_MAX_LENGTH])
+
+
+def minor_group(namespace: str) -> FailureGroup:
+    """Returns the one group of a namespace's crontab lines that have failed as `test … && work` does without work."""
+    return group_of(Task(namespace, "lines that had nothing to do", "minor"), "", SILENT_EXIT)._replace(is_minor=True)
+
+
+def is_minor(command: str, error: str) -> bool:
+    """Whether cron would have been silent, and the line cannot have sent an error message elsewhere."""
+    return error == SILENT_EXIT and not _HIDES_ERRORS.search(command)
 
 
 def earlier_group_of(error_class: str, error: str) -> FailureGroup:

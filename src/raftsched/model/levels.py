@@ -198,7 +198,9 @@ NAMED_SCHEDULES = 7  # Named schedules are saved and removed by name, and a resu
 REPORTED_WAITS = 7  # Nodes report whether calls wait for results, so that successes can otherwise share a later round.
 RECORDED_ANSWERS = 7  # A call that has changed nothing is remembered, so that its late copies change nothing either.
 STALLED_WORKERS = 7  # A session records that its worker's reports do not get through.
-RARER_CHECKPOINTS = 7  # The log of execution pointers grows to 8,192 entries before a checkpoint, instead of 512.
+WARNINGS = 7  # A command that succeeds but writes to standard error raises an alert.
+GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones together.
+STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about to miss its start deadline.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 
 

@@ -65,3 +65,11 @@ def caller_name(caller: audit_pb2.Caller) -> str:
     is_token = caller.proof == audit_pb2.CALLER_PROOF_TOKEN
     authenticated = f"token {caller.name}" if is_token else caller.name
     return f"{caller.stated_name} (stated, with {authenticated})" if caller.stated_name else authenticated
+
+
+def hosts_phrase(hosts: Iterable[str], most: int = 5) -> str:
+    """Names distinct hosts in order, as in "db1, web1 and 8 more hosts"."""
+    names = sorted(set(hosts))
+    if len(names) > most:
+        return f"{', '.join(names[:most])} and {counted(len(names) - most, 'more host')}"
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

@@ -124,7 +124,7 @@ LEASE_HEAD = struct.Struct(">QHH")
 SESSION = struct.Struct(">BQQQQQ")
 _SESSION_GRACE = struct.Struct(">Q")
 _SESSION_OPEN, _SESSION_DRAINING, _SESSION_CLAIMS_STARTS, _SESSION_ABSENT, _SESSION_RUN_GRACE = 1, 2, 4, 8, 16
-_SESSION_STALLED = 32
+_SESSION_STALLED, _SESSION_WARNING = 32, 64
 
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
@@ -485,6 +485,8 @@ class SessionRow:
     run_grace_ms: int = 0
     # Whether the newest heartbeat has said that the worker's reports do not get through. Never set below level 7.
     is_stalled: bool = False
+    # The fault that the newest heartbeat has reported. Never set below level 7.
+    warning: str = ""
 
     @property
     def deadline_ms(self) -> int:
@@ -500,13 +502,13 @@ class SessionRow:
         """The time at which the session was last renewed."""
         return self.expiry_ms - self.ttl_ms
 
-    def renewed(self, now_ms: int, heartbeat: int, is_stalled: bool = False) -> "SessionRow":
+    def renewed(self, now_ms: int, heartbeat: int, is_stalled: bool = False, warning: str = "") -> "SessionRow":
         # A fleet sends a thousand heartbeats a second, and `dataclasses.replace` takes twice as long.
         unchanged = self.ttl_ms, self.opened_ms, self.ended_ms, self.worker, self.queues
         if heartbeat < self.heartbeat:
-            heartbeat, is_stalled = self.heartbeat, self.is_stalled
-        rest = self.draining, self.claims_starts, 0, self.run_grace_ms, is_stalled
-        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged, heartbeat, *rest)
+            heartbeat, is_stalled, warning = self.heartbeat, self.is_stalled, self.warning
+        rest = heartbeat, self.draining, self.claims_starts, 0, self.run_grace_ms, is_stalled, warning
+        return SessionRow(self.open, now_ms + self.ttl_ms, *unchanged + rest)
 
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":
@@ -522,19 +524,23 @@ class SessionRow:
             texts.append(value[at + 2 : at + 2 + size].decode())
             at += 2 + size
         is_open, draining = bool(flags & _SESSION_OPEN), bool(flags & _SESSION_DRAINING)
+        reported = bool(flags & _SESSION_STALLED), texts.pop() if flags & _SESSION_WARNING else ""
         head = is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat, draining
-        return cls(*head, bool(flags & _SESSION_CLAIMS_STARTS), grace_ms, run_grace_ms, bool(flags & _SESSION_STALLED))
+        return cls(*head, bool(flags & _SESSION_CLAIMS_STARTS), grace_ms, run_grace_ms, *reported)
 
     def pack(self) -> bytes:
         flags = self.open * _SESSION_OPEN | self.draining * _SESSION_DRAINING
         flags |= self.claims_starts * _SESSION_CLAIMS_STARTS | bool(self.grace_ms) * _SESSION_ABSENT
         flags |= bool(self.run_grace_ms) * _SESSION_RUN_GRACE | self.is_stalled * _SESSION_STALLED
+        texts = self.queues
+        if self.warning:
+            flags, texts = flags | _SESSION_WARNING, (*texts, self.warning)
         head = SESSION.pack(flags, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
         if self.grace_ms:
             head += _SESSION_GRACE.pack(self.grace_ms)
         if self.run_grace_ms:
             head += _SESSION_GRACE.pack(self.run_grace_ms)
-        return head + pack_text(self.worker) + b"".join(map(pack_text, self.queues))
+        return head + pack_text(self.worker) + b"".join(map(pack_text, texts))
 
 
 @dataclass(frozen=True, slots=True)

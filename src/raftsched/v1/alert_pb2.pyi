@@ -34,6 +34,7 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_DISK_FILLING: _ClassVar[AlertKind]
     ALERT_KIND_SIZE_BUDGET: _ClassVar[AlertKind]
     ALERT_KIND_CIRCUIT_OPEN: _ClassVar[AlertKind]
+    ALERT_KIND_STANDARD_ERROR: _ClassVar[AlertKind]
 
 class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -79,6 +80,7 @@ ALERT_KIND_CREDENTIAL_UNUSABLE: AlertKind
 ALERT_KIND_DISK_FILLING: AlertKind
 ALERT_KIND_SIZE_BUDGET: AlertKind
 ALERT_KIND_CIRCUIT_OPEN: AlertKind
+ALERT_KIND_STANDARD_ERROR: AlertKind
 ALERT_END_UNSPECIFIED: AlertEnd
 ALERT_END_JOB_SUCCEEDED: AlertEnd
 ALERT_END_JOB_ENDED: AlertEnd

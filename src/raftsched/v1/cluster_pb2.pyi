@@ -56,6 +56,8 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_WORKER_ABSENT: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_WORKER_STALLED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_LINK: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_STANDARD_ERROR: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_WORKER_WARNING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
@@ -132,6 +134,8 @@ HEALTH_PROBLEM_KIND_HANDLER_PACED: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_ABSENT: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_STALLED: HealthProblemKind
 HEALTH_PROBLEM_KIND_LINK: HealthProblemKind
+HEALTH_PROBLEM_KIND_STANDARD_ERROR: HealthProblemKind
+HEALTH_PROBLEM_KIND_WORKER_WARNING: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind

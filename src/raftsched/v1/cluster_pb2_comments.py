@@ -78,6 +78,8 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_ABSENT': 'A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_STALLED': "A worker's heartbeats arrive, but its results do not. Since 0.7.0.",
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_LINK': 'The network link between two voters is down or loses packets, though both are running. Since 0.7.0.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_STANDARD_ERROR': "A shell job's command has succeeded, but has written to standard error. Since 0.7.0.",
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_WARNING': 'A worker reports a fault of its own configuration, such as a bad line in an environment file. Since 0.7.0.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_FAILING': 'Jobs are being retried, or have a dead letter and no success since.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_DEAD_LETTERS': 'Executions have failed permanently.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALERT': 'A rule has open alerts.',

@@ -419,7 +419,7 @@ class ListDeadLettersResponse(_message.Message):
     def __init__(self, dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class FailureGroup(_message.Message):
-    __slots__ = ("id", "error_class", "pattern", "count", "dead_letters", "first_time", "last_time", "example", "handlers", "steps", "task", "message", "workers", "worker_count")
+    __slots__ = ("id", "error_class", "pattern", "count", "dead_letters", "first_time", "last_time", "example", "handlers", "steps", "task", "message", "workers", "worker_count", "is_minor")
     ID_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
@@ -434,6 +434,7 @@ class FailureGroup(_message.Message):
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     WORKERS_FIELD_NUMBER: _ClassVar[int]
     WORKER_COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_MINOR_FIELD_NUMBER: _ClassVar[int]
     id: str
     error_class: str
     pattern: str
@@ -448,7 +449,8 @@ class FailureGroup(_message.Message):
     message: str
     workers: _containers.RepeatedCompositeFieldContainer[FailedWorker]
     worker_count: int
-    def __init__(self, id: _Optional[str] = ..., error_class: _Optional[str] = ..., pattern: _Optional[str] = ..., count: _Optional[int] = ..., dead_letters: _Optional[int] = ..., first_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., example: _Optional[_Union[Execution, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[FailedStep, _Mapping]]] = ..., task: _Optional[str] = ..., message: _Optional[str] = ..., workers: _Optional[_Iterable[_Union[FailedWorker, _Mapping]]] = ..., worker_count: _Optional[int] = ...) -> None: ...
+    is_minor: bool
+    def __init__(self, id: _Optional[str] = ..., error_class: _Optional[str] = ..., pattern: _Optional[str] = ..., count: _Optional[int] = ..., dead_letters: _Optional[int] = ..., first_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., example: _Optional[_Union[Execution, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[FailedStep, _Mapping]]] = ..., task: _Optional[str] = ..., message: _Optional[str] = ..., workers: _Optional[_Iterable[_Union[FailedWorker, _Mapping]]] = ..., worker_count: _Optional[int] = ..., is_minor: bool = ...) -> None: ...
 
 class FailedWorker(_message.Message):
     __slots__ = ("name", "count")

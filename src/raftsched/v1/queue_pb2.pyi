@@ -227,6 +227,40 @@ class ResumeQueueResponse(_message.Message):
     index: int
     def __init__(self, queue: _Optional[_Union[QueueStatus, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
+class ListHostsRequest(_message.Message):
+    __slots__ = ("namespace", "names", "handler", "read")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    names: _containers.RepeatedScalarFieldContainer[str]
+    handler: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, namespace: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., handler: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class ListHostsResponse(_message.Message):
+    __slots__ = ("hosts", "index")
+    HOSTS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    hosts: _containers.RepeatedCompositeFieldContainer[Host]
+    index: int
+    def __init__(self, hosts: _Optional[_Iterable[_Union[Host, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class Host(_message.Message):
+    __slots__ = ("name", "problem", "has_worker", "paused", "absent")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    HAS_WORKER_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    problem: str
+    has_worker: bool
+    paused: bool
+    absent: bool
+    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., has_worker: bool = ..., paused: bool = ..., absent: bool = ...) -> None: ...
+
 class ListWorkersRequest(_message.Message):
     __slots__ = ("page_size", "page_token", "read", "queue")
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]

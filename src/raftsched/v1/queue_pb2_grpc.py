@@ -76,6 +76,11 @@ class QueueServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.FromString,
                 _registered_method=True)
+        self.ListHosts = channel.unary_unary(
+                '/raftsched.v1.QueueService/ListHosts',
+                request_serializer=raftsched_dot_v1_dot_queue__pb2.ListHostsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_queue__pb2.ListHostsResponse.FromString,
+                _registered_method=True)
         self.ListHandlerStats = channel.unary_unary(
                 '/raftsched.v1.QueueService/ListHandlerStats',
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.ListHandlerStatsRequest.SerializeToString,
@@ -147,6 +152,13 @@ class QueueServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListHosts(self, request, context):
+        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListHandlerStats(self, request, context):
         """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
         some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
@@ -198,6 +210,11 @@ def add_QueueServiceServicer_to_server(servicer, server):
                     servicer.ListWorkers,
                     request_deserializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.SerializeToString,
+            ),
+            'ListHosts': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListHosts,
+                    request_deserializer=raftsched_dot_v1_dot_queue__pb2.ListHostsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_queue__pb2.ListHostsResponse.SerializeToString,
             ),
             'ListHandlerStats': grpc.unary_unary_rpc_method_handler(
                     servicer.ListHandlerStats,
@@ -423,6 +440,33 @@ class QueueService(object):
             '/raftsched.v1.QueueService/ListWorkers',
             raftsched_dot_v1_dot_queue__pb2.ListWorkersRequest.SerializeToString,
             raftsched_dot_v1_dot_queue__pb2.ListWorkersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListHosts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.QueueService/ListHosts',
+            raftsched_dot_v1_dot_queue__pb2.ListHostsRequest.SerializeToString,
+            raftsched_dot_v1_dot_queue__pb2.ListHostsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -57,6 +57,8 @@ class QueueServiceStub:
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
     ListWorkers: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+    ListHosts: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListHostsRequest, _queue_pb2.ListHostsResponse]
+    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
     ListHandlerStats: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]
     """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
     some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
@@ -92,6 +94,8 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
     ListWorkers: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]  # type: ignore[assignment]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+    ListHosts: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListHostsRequest, _queue_pb2.ListHostsResponse]  # type: ignore[assignment]
+    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
     ListHandlerStats: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]  # type: ignore[assignment]
     """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
     some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
@@ -172,6 +176,14 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.ListWorkersResponse, _abc.Awaitable[_queue_pb2.ListWorkersResponse]]:
         """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
+
+    @_abc_1.abstractmethod
+    def ListHosts(
+        self,
+        request: _queue_pb2.ListHostsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queue_pb2.ListHostsResponse, _abc.Awaitable[_queue_pb2.ListHostsResponse]]:
+        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
 
     @_abc_1.abstractmethod
     def ListHandlerStats(

@@ -381,16 +381,18 @@ class StartOutcome(_message.Message):
     def __init__(self, is_granted: bool = ..., had_begun: bool = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("sequence", "held_tokens", "draining", "is_stalled")
+    __slots__ = ("sequence", "held_tokens", "draining", "is_stalled", "warning")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     IS_STALLED_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     held_tokens: _containers.RepeatedScalarFieldContainer[int]
     draining: bool
     is_stalled: bool
-    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ..., is_stalled: bool = ...) -> None: ...
+    warning: str
+    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ..., is_stalled: bool = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Renewed(_message.Message):
     __slots__ = ("sequence",)
@@ -465,7 +467,7 @@ class Failure(_message.Message):
     def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ..., still_runs: bool = ..., cancels: bool = ...) -> None: ...
 
 class Note(_message.Message):
-    __slots__ = ("token", "execution_id", "output", "progress", "output_head", "omitted_bytes", "output_kind")
+    __slots__ = ("token", "execution_id", "output", "progress", "output_head", "omitted_bytes", "output_kind", "warning")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
@@ -473,6 +475,7 @@ class Note(_message.Message):
     OUTPUT_HEAD_FIELD_NUMBER: _ClassVar[int]
     OMITTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_KIND_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_id: int
     output: str
@@ -480,7 +483,8 @@ class Note(_message.Message):
     output_head: str
     omitted_bytes: int
     output_kind: OutputKind
-    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., output: _Optional[str] = ..., progress: _Optional[_Union[ProgressReport, _Mapping]] = ..., output_head: _Optional[str] = ..., omitted_bytes: _Optional[int] = ..., output_kind: _Optional[_Union[OutputKind, str]] = ...) -> None: ...
+    warning: str
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., output: _Optional[str] = ..., progress: _Optional[_Union[ProgressReport, _Mapping]] = ..., output_head: _Optional[str] = ..., omitted_bytes: _Optional[int] = ..., output_kind: _Optional[_Union[OutputKind, str]] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class OutputRequest(_message.Message):
     __slots__ = ("request", "token", "execution_id", "offset", "max_bytes", "from_end")

@@ -110,6 +110,18 @@ def test_a_file_that_stays_unusable_raises_an_alarm_that_names_it(node: Node) ->
     assert watch_for(node, LEADER, 10) == []
 
 
+def test_a_dead_host_has_one_alarm_under_any_leader_until_it_returns(node: Node) -> None:
+    node.create(every_ms=86_400_000, handler="shell.run", queue="db1", names=["db1/dump"], start_deadline_ms=60_000)
+    node.fire()
+    node.advance(60_000)
+    node.tick()
+    assert watch_for(node, LEADER, 299) == []
+    assert watch_for(node, LEADER, 300) == ["1 QUEUE_STALLED db1"]
+    assert watch_for(node, replace(LEADER, node_id=2, leader_id=2), 10) == ["1 QUEUE_STALLED db1"]
+    node.open_session("db1", ttl_ms=60_000)
+    assert watch_for(node, LEADER, 10) == []
+
+
 def test_stalled_queues_are_bounded_and_a_paused_one_is_not_stalled(node: Node) -> None:
     node.batch(*[create_command(queue=f"q{number}") for number in range(MAX_STALLED_QUEUES + 20)])
     node.fire()

@@ -112,7 +112,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Explain": {_VIEW: "Explain"},
     "Forecast": {_VIEW: "CompareSchedules", _VIEW_CLUSTER: "GetLoad ListClockChanges"},
     "Queue": {
-        _VIEW: "ListHandlerStats",
+        _VIEW: "ListHandlerStats ListHosts",
         _VIEW_CLUSTER: "ListQueues GetQueueHistory GetQueueOutlook GetDemand ListWorkers",
         replace(_VIEW_CLUSTER, own_queue=True): "GetQueue",
         Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",

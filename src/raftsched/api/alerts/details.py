@@ -11,9 +11,10 @@ from raftsched.api.alerts.redaction import Redactor
 from raftsched.model import alerts
 from raftsched.model.failure_groups import main_line
 from raftsched.state.queries.executions import attempts_of, get_execution, output_of, own_payload
+from raftsched.state.queries.failure_groups import command_of_job
 from raftsched.state.queries.jobs import get_whole_job
 from raftsched.store.environment import View
-from raftsched.v1.alert_pb2 import ALERT_KIND_SILENT, Alert
+from raftsched.v1.alert_pb2 import ALERT_KIND_SILENT, ALERT_KIND_STANDARD_ERROR, Alert
 
 # The handler of shell workers. The output of other handlers is an application's log, which messages do not quote.
 _SHELL_HANDLER = "shell.run"
@@ -29,6 +30,7 @@ class Details(NamedTuple):
     output: str = ""
     # The replacement for Alert.error.
     error: str = ""
+    command: str = ""
 
 
 NO_DETAILS = Details()
@@ -58,6 +60,9 @@ def read_details(view: View, alert: Alert) -> Details:
     stored = redactor.mask(stored)[: alerts.ERROR_MAX_LENGTH]
     if not is_command:
         return Details(worker, main_line(error), error=stored)
+    command = redactor.mask(command_of_job(view, alert.job_id))
+    if alert.kind == ALERT_KIND_STANDARD_ERROR:
+        return Details(worker, "", stored, stored, command)
     # The error of a failed command ends with its output. After a timeout, only the attempt has the output.
     cause, _, rest = error.partition("\n")
-    return Details(worker, cause, rest or redactor.mask(output), stored)
+    return Details(worker, cause, rest or redactor.mask(output), stored, command)

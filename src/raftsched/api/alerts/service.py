@@ -189,7 +189,7 @@ def _listed_channel(view: View, value: bytes) -> AlertChannel:
 
 def _matches(request: alert_pb2.ListAlertsRequest, alert: Alert) -> bool:
     return (
-        (not alert.rule or request.namespace in ("", alert.namespace))
+        (not (alert.rule or alert.job_id) or request.namespace in ("", alert.namespace))
         and request.job_id in (0, alert.job_id)
         and request.job_name in ("", alert.job_name)
     )

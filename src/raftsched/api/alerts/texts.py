@@ -27,16 +27,17 @@ class Texts:
 
     def __init__(self, cluster_id: str, delivery: AlertDelivery, details: Details) -> None:
         self.headline = " ".join(plain(_headline(cluster_id, delivery, details)).split())
-        self._cause, self._lines = "", list[str]()
+        self._command, self._cause, self._lines = "", "", list[str]()
         if delivery.type == alerts.RAISED:
+            self._command = details.command and _start(f"$ {' '.join(plain(details.command).split())}", _CAUSE_LENGTH)
             self._cause = _start(plain(details.cause), _CAUSE_LENGTH)
             lines = [line.rstrip() for line in plain(details.output).splitlines() if line.strip()]
             self._lines = _end("\n".join(lines[-_OUTPUT_LINES:]), _OUTPUT_LENGTH).splitlines()
 
     @property
     def excerpt(self) -> str:
-        """The cause of the failure and the end of the output; empty if there is neither."""
-        return "\n".join(filter(None, (self._cause, *self._lines)))
+        """The command, the cause of the failure and the end of the output; empty if there is none of them."""
+        return "\n".join(filter(None, (self._command, self._cause, *self._lines)))
 
     def for_chat(self) -> str:
         return _inert(self.headline) + (f"\n```\n{_inert(self.excerpt)}\n```" if self.excerpt else "")

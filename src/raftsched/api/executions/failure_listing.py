@@ -96,7 +96,7 @@ class FailureListing:
         for group, times_ms, workers in self._groups.values():
             group.count = len(times_ms)
             _finish(group, min(times_ms), max(times_ms), workers.most_common(_MAX_NAMED), len(workers))
-        page.items.sort(key=lambda group: -group.count)
+        page.items.sort(key=lambda group: (group.is_minor, -group.count))
         with store.read() as view:
             return ListFailureGroupsResponse(
                 groups=page.items,

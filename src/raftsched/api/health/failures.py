@@ -5,10 +5,12 @@ puts these problems into the health report.
 """
 
 from collections.abc import Sequence
+from functools import partial
 
 from raftsched.api.health.problems import first_few, problem
+from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.handler_sets import SHELL_HANDLER
-from raftsched.model.phrases import counted
+from raftsched.model.phrases import counted, hosts_phrase
 from raftsched.state.queries.failing import Failing, FailingJob, streak_of
 from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
@@ -25,23 +27,49 @@ from raftsched.v1.cluster_pb2 import HealthProblem
 _MAX_NAMED = 3
 
 
-def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
-    """Returns the problems for failing jobs.
+def failing_problems(view: View, failing: Failing) -> tuple[list[HealthProblem], list[HealthProblem]]:
+    """Returns the problems for failing jobs, and apart from those the minor ones (model/failure_groups.py).
 
     The report shows only the first few. So steps of recurring workflows come first, then other recurring jobs, and a
     flood of failing one-offs cannot hide them.
     """
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
+    # The commands that recur have a problem for each task and cause, on however many hosts.
+    by_group: dict[FailureGroup, list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
-        task = _command_task(view, job, profile.handler) or profile.handler
-        alike.setdefault((profile.namespace, task, _names(view, job).step, job.is_recurring), []).append(job)
+        group = failure_group_of(view, *job.latest) if profile.handler == SHELL_HANDLER else None
+        if group and group.task and job.is_recurring and not job.workflow:
+            by_group.setdefault(group, []).append(job)
+        else:
+            task = (group and group.task) or profile.handler
+            alike.setdefault((profile.namespace, task, _names(view, job).step, job.is_recurring), []).append(job)
     causes = [
         cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MAX_NAMED else [[job] for job in jobs])
     ]
-    return first_few(
-        causes, lambda jobs: _describe(view, jobs, failing.is_partial), "jobs or handlers that fail", "failures"
+    causes += [jobs for group, jobs in by_group.items() if not group.is_minor]
+    causes.sort(key=lambda jobs: _rank(jobs[0]), reverse=True)
+    minor = [jobs for group, jobs in by_group.items() if group.is_minor]
+    describe, noun = partial(_describe, view, is_partial=failing.is_partial), "jobs or handlers that fail"
+    return first_few(causes, describe, noun, "failures"), first_few(minor, partial(_minor, view), noun, "failures")
+
+
+def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
+    (execution, _), lines = jobs[0].latest, counted(len(jobs), "crontab line")
+    return problem(
+        "FAILING",
+        f"{lines} on {_hosts(view, jobs)} exited with 1 in silence, as `test … && work` does without work.",
+        "If that is harmless, write `# harmless: 1` above each line.",
+        "hosts",
+        severe=False,
+        handler=SHELL_HANDLER,
+        job_id=jobs[0].id,
+        execution_id=execution,
     )
+
+
+def _hosts(view: View, jobs: Sequence[FailingJob]) -> str:
+    return hosts_phrase(get_profile(view, job.latest[1][rows.EXECUTION_PROFILE]).queue for job in jobs)
 
 
 def dead_letter_problems(view: View) -> list[HealthProblem]:
@@ -77,7 +105,8 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         amount, since_ms = f"{'At least ' if is_partial else ''}{len(jobs):,}", min(job.since_ms for job in jobs)
         task = _command_task(view, first, profile.handler) or f"the handler {profile.handler}"
         subject = f"steps named {step}" if step else f"jobs of {task}"
-        summary = f"{amount} {subject}{place} have failed."
+        hosts = f" on {_hosts(view, jobs)}" if profile.handler == SHELL_HANDLER and first.is_recurring else ""
+        summary = f"{amount} {subject}{place} have failed{hosts}."
         if first.is_recurring:
             # The start of the consecutive failures is looked up only for the first job of the group, so another job may
             # have been failing for longer.

@@ -10,21 +10,23 @@ from typing import NamedTuple
 
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import add_failure_groups, dead_letter_problems, failing_problems
+from raftsched.api.health.hosts import host_problems, standard_error_problems
 from raftsched.api.health.nodes import node_problems
 from raftsched.api.health.paces import pace_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
-from raftsched.api.health.workers import absence_problems, stall_problems, without_workers_faults, worker_problems
+from raftsched.api.health.workers import absence_problems, reported_problems, without_workers_faults, worker_problems
 from raftsched.api.ports import Core
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.ejections import ejected_workers
 from raftsched.state.queries.failing import failing_jobs
+from raftsched.state.queries.hosts import hosts_in_trouble
 from raftsched.state.queries.limits import limit_warning
 from raftsched.v1 import cluster_pb2, job_pb2
-from raftsched.v1.alert_pb2 import ALERT_KIND_GRANT_EXPIRING, Alert
+from raftsched.v1.alert_pb2 import ALERT_KIND_GRANT_EXPIRING, ALERT_KIND_STANDARD_ERROR, Alert
 from raftsched.v1.cluster_pb2 import GetHealthResponse, HealthProblem
 
 # A scan that costs more than COSTLY_WORK (roughly in microseconds), or stops early, is cached for REUSED_MS.
@@ -108,21 +110,29 @@ class HealthChecker:
             figures = queue_figures(view, machine.queues, now_ms)
             unserved, is_partial = unserved_problems(view, machine, figures, now_ms)
             unregistered, has_unread_reports = schedule_problems(view)
+            hosts, alarms = [*hosts_in_trouble(view, machine)], alerting.open_alarms(view)
+            warnings = [one for one in alarms if one.kind == ALERT_KIND_STANDARD_ERROR]
+            alarms = [one for one in alarms if one.kind != ALERT_KIND_STANDARD_ERROR]
+            failures, minor_failures = failing_problems(view, failing)
+            # A host's problem says more than that of its waiting runs.
+            named = {host.name for host in hosts}
             problems = [
                 *alerting.channel_problems(view),
+                *host_problems(hosts),
                 *absence_problems(view, machine),
-                *stall_problems(machine),
+                *reported_problems(machine),
                 *worker_problems(view, ejected),
                 *pace_problems(view, machine),
-                *failing_problems(view, failing),
-                *unserved,
+                *failures,
+                *(one for one in unserved if one.queue not in named),
                 *unregistered,
+                *standard_error_problems(view, warnings),
                 *dead_letter_problems(view),
                 *alerting.rule_problems(view),
+                *minor_failures,
             ]
             add_failure_groups(view, problems)
             is_partial |= failing.is_partial or has_unread_reports
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
-            alarms, index = alerting.open_alarms(view), view.state().applied_index
-            return _Scan(problems, alarms, is_partial, index, reused_ms, limit_warning(view))
+            return _Scan(problems, alarms, is_partial, view.state().applied_index, reused_ms, limit_warning(view))

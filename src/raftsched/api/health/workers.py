@@ -36,9 +36,26 @@ def _describe_absent(worker: WorkerRecord) -> HealthProblem:
     )
 
 
-def stall_problems(machine: Machine) -> list[HealthProblem]:
-    stalled = [row for row in list(machine.sessions.values()) if row.is_stalled]
-    return first_few(stalled, _describe_stalled, "stalled workers", "queue workers")
+def reported_problems(machine: Machine) -> list[HealthProblem]:
+    """Returns the problems that workers report in their heartbeats."""
+    sessions = list(machine.sessions.values())
+    stalled, warning = [row for row in sessions if row.is_stalled], [row for row in sessions if row.warning]
+    return [
+        *first_few(stalled, _describe_stalled, "stalled workers", "queue workers"),
+        *first_few(warning, _describe_warning, "workers with a warning", "queue workers"),
+    ]
+
+
+def _describe_warning(row: rows.SessionRow) -> HealthProblem:
+    return problem(
+        "WORKER_WARNING",
+        f"The worker {row.worker} runs its jobs, but reports a fault of its configuration.",
+        "Fix it on the worker's machine. This problem then ends with the next heartbeat.",
+        "queue workers",
+        severe=False,
+        worker=row.worker,
+        error=row.warning,
+    )
 
 
 def _describe_stalled(row: rows.SessionRow) -> HealthProblem:

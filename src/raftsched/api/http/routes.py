@@ -77,6 +77,7 @@ ROUTES = (
     Route("POST", "/api/queues/{name}:resume", "Queue.ResumeQueue"),
     Route("GET", "/api/demand", "Queue.GetDemand"),
     Route("GET", "/api/workers", "Queue.ListWorkers"),
+    Route("GET", "/api/hosts", "Queue.ListHosts"),
     Route("GET", "/api/handler-stats", "Queue.ListHandlerStats"),
     Route("GET", "/api/workflows", "Workflow.ListWorkflows"),
     Route("POST", "/api/workflows", "Workflow.CreateWorkflow", creates="/api/workflows/{workflow_id}"),

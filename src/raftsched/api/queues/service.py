@@ -17,13 +17,16 @@ from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.queues.handler_stats import HandlerStats
 from raftsched.api.queues.pool_slots import overload_cap
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
-from raftsched.inputs.validate import check_queue, check_text
+from raftsched.inputs.validate import check_handler, check_namespace, check_queue, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, QueueNotFound
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.queries.backlogs import queue_figures, unfired_lanes
 from raftsched.state.queries.cluster import get_worker
 from raftsched.state.queries.demand import count_leasable, recent_slots
+from raftsched.state.queries.hosts import all_hosts, judge
+from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queues import count_retrying, count_scheduled, list_queues, queue_history
 from raftsched.state.scheduler.queue_meters import Flow
@@ -31,6 +34,8 @@ from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View
 from raftsched.store.queues.history_rows import BUCKET_MS, Figures
 from raftsched.v1 import job_pb2, queue_pb2, queue_pb2_grpc
+
+_MOST_HOSTS = 10_000
 
 
 class QueueService(queue_pb2_grpc.QueueServiceServicer):
@@ -174,6 +179,27 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         paging = Paging(request, Listing.WORKERS, request.queue.encode())
         await self._gate.wait_readable(request.read, context)
         return await asyncio.to_thread(self._workers, request.queue, paging)
+
+    async def ListHosts(self, request: queue_pb2.ListHostsRequest, context: RpcContext) -> queue_pb2.ListHostsResponse:
+        check_namespace(namespace := request.namespace or DEFAULT_NAME)
+        check_handler(handler := request.handler or SHELL_HANDLER)
+        if len(request.names) > _MOST_HOSTS:
+            raise InvalidField(f"at most {_MOST_HOSTS:,} are allowed", field="names", limit=str(_MOST_HOSTS))
+        for number, name in enumerate(request.names):
+            check_queue(name, f"names[{number}]")
+        await self._gate.wait_readable(request.read, context)
+        return await asyncio.to_thread(self._hosts, namespace, request.names, handler)
+
+    def _hosts(self, namespace: str, names: Sequence[str], handler: str) -> queue_pb2.ListHostsResponse:
+        machine = self._core.machine
+        with self._core.store.read() as view:
+            found = [judge(machine, namespace, name, handler) for name in names] or all_hosts(view, machine, namespace)
+            response = queue_pb2.ListHostsResponse(index=view.state().applied_index)
+        for one in found:
+            response.hosts.add(
+                name=one.name, problem=one.problem, has_worker=one.has_worker, paused=one.paused, absent=one.absent
+            )
+        return response
 
     async def ListHandlerStats(
         self, request: queue_pb2.ListHandlerStatsRequest, context: RpcContext

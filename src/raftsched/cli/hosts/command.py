@@ -1,7 +1,7 @@
 """`raftsched hosts`: lists jobs by host with the outcome of their latest tick, problems first."""
 
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 
 import click
 
@@ -16,7 +16,7 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, NOT_FOUND,
 from raftsched.cli.printing.output import print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.searching import ProgressLine
-from raftsched.client import PermissionDenied, SyncClient, WorkerStatus
+from raftsched.client import Host, Job, NodeTooOld, SyncClient
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _DETAIL_LENGTH = 400
@@ -62,7 +62,7 @@ def hosts(
             linearizable=True,
             on_progress=progress.show,
         )
-        statuses = host_statuses(list(jobs), *_workers_and_paused_queues(client))
+        statuses = host_statuses(listed := list(jobs), _hosts_of(client, listed))
         if not statuses:
             advice = "NAME is a job with `hosts` in an apply file; for a single job, use `raftsched why`"
             raise Failure("no job matches", exit_code=NOT_FOUND, reason="JOB_NOT_FOUND", advice=advice if name else "")
@@ -76,13 +76,19 @@ def hosts(
         sys.exit(ERROR)
 
 
-def _workers_and_paused_queues(client: SyncClient) -> tuple[list[WorkerStatus] | None, set[str]]:
+def _hosts_of(client: SyncClient, jobs: list[Job]) -> dict[tuple[str, str], Host]:
+    queues = defaultdict[str, set[str]](set)
+    for job in jobs:
+        queues[job.handler].add(job.queue)
     try:
-        workers = list(client.workers(page_size=PAGE_SIZE_MAX, linearizable=True))
-        return workers, {one.name for one in client.queues(busy=True, page_size=PAGE_SIZE_MAX) if one.paused}
-    except PermissionDenied:
-        warn("missing workers and paused queues are not shown, because that needs a role for all namespaces")
-        return None, set()
+        return {
+            (host.name, handler): host
+            for handler, names in queues.items()
+            for host in client.hosts(sorted(names), handler=handler)
+        }
+    except NodeTooOld:
+        warn("missing workers and paused queues are not shown, because that needs raftsched 0.7.0 on the nodes")
+        return {}
 
 
 def _print(statuses: list[HostStatus]) -> None:

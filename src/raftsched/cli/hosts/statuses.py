@@ -1,16 +1,15 @@
-"""Decides how the latest tick of each job went, from the lists of jobs, workers and queues.
+"""Decides how the latest tick of each job went, from the list of jobs and the node's judgement of their hosts.
 
 `dashboard/lib/host-status.js` has the same rules, and `tests/dashboard/test_hosts.py` compares the two.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.cli.hosts.labels import HOST_LABEL
-from raftsched.client import Job, JobState, Run, RunOutcome, WorkerStatus
+from raftsched.client import Host, Job, JobState, Run, RunOutcome
 
 # The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
 RECENT_RUNS = 4
@@ -70,25 +69,15 @@ class HostStatus:
     next_run_time: datetime | None
 
 
-def host_statuses(
-    jobs: Iterable[Job], workers: Iterable[WorkerStatus] | None, paused_queues: Collection[str]
-) -> list[HostStatus]:
-    """Returns the status of each job that is not cancelled, problems first. `workers` is None if they are unknown."""
-    by_queue: dict[str, list[WorkerStatus]] = defaultdict(list)
-    for worker in workers or ():
-        for queue in worker.queues:
-            by_queue[queue].append(worker)
+def host_statuses(jobs: Iterable[Job], hosts: Mapping[tuple[str, str], Host]) -> list[HostStatus]:
+    """Returns the status of each job that is not cancelled, problems first. `hosts` is by queue and handler."""
     # A finished job keeps its name when a successor takes it, so only the newest job of each name counts.
     newest = {(job.namespace, job.name or job.id): job for job in sorted(jobs, key=lambda job: job.id)}
-    statuses = [
-        _status(job, None if workers is None else by_queue[job.queue], is_queue_paused=job.queue in paused_queues)
-        for job in newest.values()
-        if job.cancel_time is None
-    ]
+    statuses = [_status(job, hosts.get((job.queue, job.handler))) for job in newest.values() if not job.cancel_time]
     return sorted(statuses, key=lambda one: (_RANKS[one.status], one.host, one.job_name))
 
 
-def _status(job: Job, workers: list[WorkerStatus] | None, *, is_queue_paused: bool) -> HostStatus:
+def _status(job: Job, host: Host | None) -> HostStatus:
     # The replay of an earlier tick is the newest execution, but must not hide the latest tick.
     executions = (run for run in job.recent_runs if not run.skip_reason)
     run = max(executions, key=lambda run: run.scheduled_for, default=job.last_run)
@@ -105,11 +94,14 @@ def _status(job: Job, workers: list[WorkerStatus] | None, *, is_queue_paused: bo
     latest = findings[0][0]
     if job.state is JobState.PAUSED:
         findings.append((Status.PAUSED, "the job is paused" + (f": {job.pause_note}" if job.pause_note else "")))
-    if job.next_run_time or latest in (Status.WAITING, Status.RETRYING, Status.RUNNING):
-        if is_queue_paused:
+    if host and (job.next_run_time or latest in (Status.WAITING, Status.RETRYING, Status.RUNNING)):
+        if host.paused:
             findings.append((Status.PAUSED, "its queue is paused"))
-        if workers is not None:
-            findings += _worker_findings(job, workers, is_running=latest is Status.RUNNING)
+        # A worker that was started after a crash does not bring back the run of its absent predecessor.
+        if host.absent and latest is Status.RUNNING:
+            findings.append((Status.ABSENT, "a worker of its queue has lost contact during a run"))
+        elif not host.has_worker:
+            findings.append((Status.NO_WORKER, f"no worker takes {job.handler} from the queue {job.queue}"))
     findings.sort(key=lambda finding: _RANKS[finding[0]])
     status, tick = findings[0][0], skip or run
     return HostStatus(
@@ -144,13 +136,3 @@ def _describe(run: Run) -> str:
         case RunOutcome.LEASED | RunOutcome.RUNNING:
             return "a run is in progress"
     return "a run is waiting"
-
-
-def _worker_findings(job: Job, workers: list[WorkerStatus], *, is_running: bool) -> list[_Finding]:
-    suitable = [worker for worker in workers if not worker.handlers or job.handler in worker.handlers]
-    # A worker that was started after a crash does not bring back the run of its absent predecessor.
-    if is_running and any(worker.absent_since for worker in suitable):
-        return [(Status.ABSENT, "a worker of its queue has lost contact during a run")]
-    if any(not worker.absent_since and (is_running or not worker.draining) for worker in suitable):
-        return []
-    return [(Status.NO_WORKER, f"no worker takes {job.handler} from the queue {job.queue}")]

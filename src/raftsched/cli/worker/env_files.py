@@ -53,14 +53,10 @@ class BadEnvFile(Exception):
 
 @dataclass(frozen=True)
 class Variables:
-    """The variables for one command, and the byte strings to mask in its output.
-
-    `problems` has a message for each of their files that is faulty.
-    """
+    """The variables for one command, and the byte strings to mask in its output."""
 
     values: dict[str, str]
     secrets: tuple[bytes, ...]
-    problems: tuple[str, ...] = ()
 
     def mask(self, text: str) -> str:
         masked = masking.StreamMask(self.secrets).feed(_encoded(text), is_last=True)
@@ -146,18 +142,19 @@ class EnvFiles:
             return Variables(
                 {name: value for file in files for name, value in file.values.items()},
                 tuple({form for file in files for forms in file.forms.values() for form in forms}),
-                tuple(file.problem for file in files if file.problem),
             )
 
-    def check(self) -> None:
-        """Logs each new problem of any file."""
-        users = []
+    def check(self) -> list[str]:
+        """Returns a message for each file that is faulty, and logs the new ones."""
+        users = set[str]()
         if self._user_directory is not None:
-            # If the directory is not readable, each command reports that.
+            # If the directory is not readable, the files of the users who have run a command show that.
             with contextlib.suppress(OSError):
-                users = [path.stem for path in self._user_directory.glob("[!.]*.env")]
+                users = {path.stem for path in self._user_directory.glob("[!.]*.env")}
         with self._lock:
-            self._refresh([*self._shared, *self._files_of(users)])
+            users |= self._of_users.keys()
+            self._refresh(files := [*self._shared, *self._files_of(sorted(users))])
+            return [file.problem for file in files if file.problem]
 
     def _files_of(self, users: Sequence[str]) -> Iterator[_File]:
         for user in users:

@@ -85,21 +85,15 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
     log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
     if end.status != 0 and end.status not in shell.harmless_statuses:
         raise PlainFailure(end.describe())
-    if warning := _warning(end.stderr_tail, variables):
-        context.open_notes().warning = warning
+    if end.stderr_tail is not None:
+        context.open_notes().warning = _warning(end.stderr_tail, variables)
     return end.result()
 
 
-def _warning(stderr_tail: bytes | None, variables: Variables) -> str:
-    """Returns what a successful run has to report: its standard error, and then its faulty environment files."""
-    problems = "\n".join(variables.problems)
-    if stderr_tail is None:
-        return problems[:_WARNING_CHARACTERS]
+def _warning(stderr_tail: bytes, variables: Variables) -> str:
     # Removing escape sequences may join the parts of a secret, so the text is masked again.
     text = masking.mask(variables.mask(plain_text(stderr_tail.decode(errors="replace"))))
-    room = max(_WARNING_CHARACTERS - len(problems) - bool(problems), _WARNING_CHARACTERS // 3)
-    told = telling_part(text, room) or "the command wrote to standard error"
-    return f"{told}\n{problems}".rstrip()[:_WARNING_CHARACTERS]
+    return telling_part(text, _WARNING_CHARACTERS) or "the command wrote to standard error"
 
 
 class _Recorder:

@@ -16,7 +16,7 @@ log = logging.getLogger("raftsched.cli.shell_worker")
 
 # Each shell command is a process, so the default concurrency is much lower than for coroutines.
 _CONCURRENCY = 10
-# A mistake in an environment file is logged within this time, and not only when the next command runs.
+# A mistake in an environment file is noticed within this time, and not only when the next command runs.
 _CHECK_FILES_EVERY_S = 2.0
 
 
@@ -42,7 +42,10 @@ class ShellWorker(RecordingWorker):
 
     async def _keep_checking_files(self) -> None:
         while True:
-            await asyncio.to_thread(self._env_files.check)
+            problems = await asyncio.to_thread(self._env_files.check)
+            if self._link is not None:
+                # A path need not be valid UTF-8.
+                self._link.warning = " | ".join(problems).encode(errors="replace").decode()
             await asyncio.sleep(_CHECK_FILES_EVERY_S)
 
     def _kind(self) -> Sequence[str]:

@@ -24,6 +24,8 @@ class Notes:
 
     # Whether the output is sent after a success too, and not only after a failure.
     keeps_output_on_success = False
+    # What a shell command that succeeds has written to standard error; see Note in worker.proto.
+    warning = ""
     # The latest progress report; the last report that was taken for sending; and when `take_interim` last took one, by
     # the monotonic clock.
     progress: worker_pb2.ProgressReport | None = None
@@ -97,6 +99,9 @@ class Notes:
         command keeps only as much output as a handler.
         """
         note = self.take_progress()
+        if self.warning:
+            note = note or worker_pb2.Note()
+            note.warning = self.warning
         if not with_output:
             if self._checkpoint_bytes and not self._final_bytes:
                 note = note or worker_pb2.Note()

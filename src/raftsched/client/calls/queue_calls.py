@@ -1,6 +1,6 @@
 """Client methods for queues, their workers, and the statistics of handlers."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from datetime import timedelta
 from itertools import islice
 
@@ -10,7 +10,7 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
 from raftsched.client.messages.filters import ALL_NAMESPACES
-from raftsched.client.types.cluster_values import WorkerStatus
+from raftsched.client.types.cluster_values import Host, WorkerStatus
 from raftsched.client.types.handler_stats import HandlerOrder, HandlerReport, HandlerStats
 from raftsched.client.types.queues import (
     Queue,
@@ -84,6 +84,19 @@ class QueueCalls(ClientPart):
         request = build(queue_pb2.ListWorkersRequest, queue=queue, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListWorkers, request, linearizable)
         return self._items(pages, lambda page: map(convert.worker_value, page.workers))
+
+    async def hosts(
+        self, names: Iterable[str] = (), *, handler: str = "shell.run", linearizable: bool = False
+    ) -> list[Host]:
+        """Says whether these queues can run the handler's jobs. Without names, it returns the namespace's hosts.
+
+        A host is a queue with scheduled shell jobs that are named after it. Needs release 0.7.0.
+        """
+        read = self._read(linearizable)
+        request = build(queue_pb2.ListHostsRequest, namespace=self.namespace, handler=handler, read=read)
+        extend(request, "names", names)
+        response = await self._call(lambda stubs: stubs.queues.ListHosts, request)
+        return [from_message(Host, host) for host in response.hosts]
 
     async def handler_stats(
         self,

@@ -220,7 +220,7 @@ class SearchCalls(ClientPart):
             request.page_token, request.ranked = page.next_page_token, False
             if not request.page_token:
                 break
-        largest_first = sorted(groups.values(), key=lambda group: -group.count)
+        largest_first = sorted(groups.values(), key=lambda group: (group.is_minor, -group.count))
         return Failures(groups=tuple(largest_first[:limit]), complete=not request.page_token, group_count=len(groups))
 
     async def _whole_ranking(

@@ -29,6 +29,8 @@ class AlertKind(StrEnum):
     * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster
       level 5 on.
     * CIRCUIT_OPEN: A circuit breaker is open. From cluster level 6 on.
+    * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error. Unlike other alarms, it is
+      about a job, and belongs to that job's namespace. It lasts until a later run is clean. From cluster level 7 on.
     """
 
     __module__ = "raftsched.client.types.alerts"
@@ -55,6 +57,7 @@ class AlertKind(StrEnum):
     DISK_FILLING = "DISK_FILLING"
     SIZE_BUDGET = "SIZE_BUDGET"
     CIRCUIT_OPEN = "CIRCUIT_OPEN"
+    STANDARD_ERROR = "STANDARD_ERROR"
 
 
 class AlertEnd(StrEnum):

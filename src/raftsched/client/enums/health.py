@@ -31,6 +31,9 @@ class HealthProblemKind(StrEnum):
     * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
     * WORKER_STALLED: A worker's heartbeats arrive, but its results do not. Since 0.7.0.
     * LINK: The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
+    * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error. Since 0.7.0.
+    * WORKER_WARNING: A worker reports a fault of its own configuration, such as a bad line in an environment file.
+      Since 0.7.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
@@ -55,6 +58,8 @@ class HealthProblemKind(StrEnum):
     WORKER_ABSENT = "WORKER_ABSENT"
     WORKER_STALLED = "WORKER_STALLED"
     LINK = "LINK"
+    STANDARD_ERROR = "STANDARD_ERROR"
+    WORKER_WARNING = "WORKER_WARNING"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"

@@ -39,6 +39,20 @@ class QueueStatus:
 
 
 @frozen(kw_only=True)
+class Host:
+    """Whether the queue of a machine's shell worker is served. `problem` is a sentence, or empty if there is none."""
+
+    name: str
+    problem: str
+    # A worker takes the jobs, and is neither draining nor absent.
+    has_worker: bool
+    # The queue is paused.
+    paused: bool
+    # A worker has lost contact during a run, and the cluster still waits for it.
+    absent: bool
+
+
+@frozen(kw_only=True)
 class WorkerStatus:
     """A connected worker, identified by its session. `leased` is the number of executions that it has leased."""
 

@@ -51,13 +51,15 @@ class FailureGroup:
     # Up to 10 of the affected handlers.
     handlers: tuple[str, ...]
     steps: tuple[FailedStep, ...] = ()
-    # The handler. For a shell command, the job's name, or the program of a one-off. Empty below cluster level 6.
+    # The handler. For a shell command, the job's name, its line or its program. Empty below cluster level 6.
     task: str = ""
     # The line of the example's error that the pattern comes from.
     message: str = ""
     # Up to 10 workers, the one with the most failures first, and the number of all workers with any.
     workers: tuple[FailedWorker, ...] = ()
     worker_count: int = 0
+    # Whether this is the last group, of the crontab lines that exited with 1 in silence.
+    is_minor: bool = False
 
 
 @frozen(kw_only=True)

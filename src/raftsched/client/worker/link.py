@@ -150,6 +150,8 @@ class Link:
         self._missed_heartbeats = 0
         # Set by `drain` and `close`, and never cleared. Leases that arrive afterwards are released immediately.
         self._draining = False
+        # What the heartbeats report as `Heartbeat.warning`.
+        self.warning = ""
         # Set when Goodbye is sent. Later messages from the nodes are ignored.
         self._said_goodbye = False
         # The task that keeps each stream connected, the task that runs `_maintain`, and the thread that detects a
@@ -718,7 +720,7 @@ class Link:
         if stream.heartbeat_pending_since_s is None:
             stream.heartbeat_pending_since_s = time.monotonic()
         arriving = [one.fragments.token for one in self._streams if one.fragments.token]
-        session.heartbeat(stream, draining=self._draining, arriving=arriving)
+        session.heartbeat(stream, draining=self._draining, warning=self.warning, arriving=arriving)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
         """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive.

@@ -173,7 +173,9 @@ class Session:
         retry_s = min(self.heartbeat_timeout_s + exchange_interval_s, self.heartbeat_interval_s)
         return self._heartbeat_s + (retry_s if self._heartbeats else self.heartbeat_interval_s + self._renewal_s)
 
-    def heartbeat(self, route: Route, *, draining: bool = False, arriving: Sequence[int] = ()) -> None:
+    def heartbeat(
+        self, route: Route, *, draining: bool = False, warning: str = "", arriving: Sequence[int] = ()
+    ) -> None:
         """Sends a heartbeat that lists the tokens of current and `arriving` leases, and of stopping handlers."""
         now_s = time.monotonic()
         # Forget heartbeats older than the TTL, because their acknowledgement could no longer renew the session.
@@ -183,7 +185,7 @@ class Session:
         self._heartbeat_s = self._heartbeats[self._heartbeat_sequence] = now_s
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
-        message.heartbeat.draining = draining
+        message.heartbeat.draining, message.heartbeat.warning = draining, warning
         message.heartbeat.is_stalled = self.ack_buffer.stalls.is_stalled(now_s)
         message.heartbeat.held_tokens.extend(
             sorted({*self._leases.tokens(), *self.ack_buffer.stopping.tokens(), *arriving})

@@ -26,6 +26,7 @@ const PAGES = {
   NO_HANDLER: "queues",
   WORKER_ABSENT: "workers",
   WORKER_STALLED: "workers",
+  WORKER_WARNING: "workers",
   WORKER_EJECTED: "workers",
   WORKER_PROBED: "workers",
   HANDLER_PACED: "failures",

@@ -1039,7 +1039,7 @@ class Renew(_message.Message):
     def __init__(self, sessions: _Optional[_Iterable[_Union[RenewSession, _Mapping]]] = ..., grant_timeout_ms: _Optional[int] = ...) -> None: ...
 
 class RenewSession(_message.Message):
-    __slots__ = ("session", "held_tokens", "sequence", "draining", "claims_starts", "run_grace_ms", "is_stalled")
+    __slots__ = ("session", "held_tokens", "sequence", "draining", "claims_starts", "run_grace_ms", "is_stalled", "warning")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -1047,6 +1047,7 @@ class RenewSession(_message.Message):
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     IS_STALLED_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     session: int
     held_tokens: bytes
     sequence: int
@@ -1054,7 +1055,8 @@ class RenewSession(_message.Message):
     claims_starts: bool
     run_grace_ms: int
     is_stalled: bool
-    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ..., claims_starts: bool = ..., run_grace_ms: _Optional[int] = ..., is_stalled: bool = ...) -> None: ...
+    warning: str
+    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ..., claims_starts: bool = ..., run_grace_ms: _Optional[int] = ..., is_stalled: bool = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Lease(_message.Message):
     __slots__ = ("session", "queues", "limit", "payload_bytes_limit")

@@ -1,4 +1,4 @@
-"""Detects cluster alarms: the built-in alerts about nodes, disks, clocks, credentials and stalled queues.
+"""Detects cluster alarms: the built-in alerts about nodes, disks, clocks, credentials, hosts and stalled queues.
 
 It compares the current conditions with the open alarms in the replicated state, and reports the differences. Each node
 is responsible for the alarms about its own disk and certificates, and the leader for all others.
@@ -20,6 +20,7 @@ from raftsched.pki.pem import UnusableFile
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.circuits import tripped_circuits
+from raftsched.state.queries.hosts import hosts_in_trouble
 from raftsched.v1 import access_pb2, alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_DIVERGED
@@ -71,6 +72,8 @@ class AlarmWatch:
         self._differs_since_s: dict[tuple[Subject, bool], float] = {}
         # The names of the queues that the current round of stall checks has yet to reach.
         self._queues: Iterator[str] = iter(())
+        # The monotonic time since which each host has been unable to run its jobs.
+        self._in_trouble_since_s: dict[str, float] = {}
 
     def check(self, view: ClusterView, report: ReportAlerts, *, takes_work: bool, now_ms: int, now_s: float) -> None:
         """Adds the alarms to raise and to resolve to `report`.
@@ -80,6 +83,8 @@ class AlarmWatch:
         found = list(self._node_alarms(view, now_ms))
         if view.leader_id == view.node_id:
             found += [*self._cluster_alarms(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
+            # A host's alarm has the subject of its stalled queue, and takes the place of that one.
+            found += self._hosts_in_trouble(now_s)
             found += self._storage_alarms(view)
             found += self._open_breakers()
             found += islice(self._expiring_grants(now_ms), MAX_EXPIRING_GRANTS)
@@ -189,6 +194,17 @@ class AlarmWatch:
             # An open alarm about an earlier grant of this name shows the wrong date. Yielding nothing resolves that
             # alarm, and a later check raises the new one.
             if self._machine.alerts.alarms.get(subject_of(alarm), alarm).message == message:
+                yield alarm
+
+    def _hosts_in_trouble(self, now_s: float) -> Iterator[Alert]:
+        """Yields an alarm for each host that has been unable to run its jobs for as long as a queue may stall."""
+        limit_s = self._settings.queue_stalled_after_ms / 1000
+        hosts = {host.name: host for host in hosts_in_trouble(self._machine.view(), self._machine)} if limit_s else {}
+        self._in_trouble_since_s = {name: self._in_trouble_since_s.get(name, now_s) for name in hosts}
+        for name, since_s in self._in_trouble_since_s.items():
+            alarm = Alert(kind=alert_pb2.ALERT_KIND_QUEUE_STALLED, queue=name, message=hosts[name].problem)
+            # A new leader must keep the alarms that it finds.
+            if now_s - since_s >= limit_s or subject_of(alarm) in self._machine.alerts.alarms:
                 yield alarm
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:

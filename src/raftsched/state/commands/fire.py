@@ -20,6 +20,7 @@ import numpy as np
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.results import Fired
 from raftsched.state.rules.creation.checks import Profiles
 from raftsched.state.rules.creation.columns import JobColumns
@@ -123,13 +124,22 @@ def _fire_jobs(context: ApplyContext, heads: JobHeads, due_ms: Ints) -> int | No
     """
     if True in (heads.records["state"] != rows.JOB_WAITING).tobytes():
         raise ImpossibleState("a job is in the due index although its state is not WAITING")
-    plan = FirePlan(context, heads, due_ms)
+    profiles = context.catalog.columns(heads["profile"])
+    checks_runs = any(map(_may_be_stale, profiles.counts))
+    if checks_runs and start_deadline.skip_stale_runs(context, heads, due_ms, profiles.each(_may_be_stale) != 0):
+        # The end of a run may change its job.
+        heads = JobHeads(context.writer, heads.ids)
+    plan = FirePlan(context, heads, profiles, due_ms)
     _start_executions(context, heads, plan)
     _advance_jobs(context, heads, plan)
     heads.write()
     if True in plan.fires_singly.tobytes():
         return _fire_singly(context, heads, plan)
     return 0 if True in plan.runs_in_turn.tobytes() else None
+
+
+def _may_be_stale(traits: Traits) -> bool:
+    return traits.start_deadline_ms > 0 and traits.skips_overlap
 
 
 def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:

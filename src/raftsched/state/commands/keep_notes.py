@@ -7,6 +7,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Acknowledged
+from raftsched.state.rules.alerts import standard_error
 from raftsched.state.rules.executions import notes, outputs
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
@@ -30,6 +31,8 @@ def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> A
         if (execution_row := found.get(execution_key)) is None or not note.token:
             continue
         outputs.keep(context, execution_key, execution_row, note)
+        if note.warning:
+            standard_error.note_warning(context, execution_row, note)
         if note.HasField("progress"):
             notes.keep_progress(context, execution_key, execution_row, note.token, note.progress)
     return Acknowledged(())

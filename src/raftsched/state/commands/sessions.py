@@ -12,6 +12,7 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
+from raftsched.model.alerts import ERROR_MAX_LENGTH
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.transitions import ExecutionState
@@ -300,7 +301,7 @@ def _end_later(context: ApplyContext, session: int, lost: list[LeaseEnded]) -> N
 
 
 def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
-    renewed = row.renewed(context.now_ms, renewal.sequence, renewal.is_stalled)
+    renewed = row.renewed(context.now_ms, renewal.sequence, renewal.is_stalled, renewal.warning[:ERROR_MAX_LENGTH])
     if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)

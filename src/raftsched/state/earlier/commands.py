@@ -141,7 +141,9 @@ def _decode(level: int, data: bytes) -> Command:
     if level < levels.RECORDED_ANSWERS:
         command.call = b""
     for renewal in command.renew.sessions if level < levels.STALLED_WORKERS else ():
-        renewal.is_stalled = False
+        renewal.is_stalled, renewal.warning = False, ""
+    for note in command.keep_notes.notes if level < levels.WARNINGS else ():
+        note.warning = ""
     if level < levels.PLACEMENT:
         _clear_placement(command)
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():

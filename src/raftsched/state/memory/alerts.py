@@ -13,7 +13,7 @@ from raftsched.store import keys, rows
 from raftsched.store.records import alert_rows
 from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
-from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
+from raftsched.v1.alert_pb2 import ALERT_KIND_STANDARD_ERROR, Alert, AlertChannel, AlertRule
 
 
 @dataclass(slots=True, eq=False)
@@ -104,7 +104,7 @@ class AlertIndex:
 
     state/commands/alerts.py and state/rules/alerts/ write the table, and update this index with it, on the core thread.
 
-    Invariant: each alert in `open` is also either in `alarms`, or in both its rule's `open` and `by_job`.
+    Invariant: each alert in `open` is also in `alarms`, in `warnings`, or in both its rule's `open` and `by_job`.
     """
 
     def __init__(self, writer: Writer) -> None:
@@ -122,6 +122,8 @@ class AlertIndex:
         self.open: dict[int, Alert] = {}
         # The open cluster alarms, which belong to no rule, by their subject.
         self.alarms: dict[Subject, Alert] = {}
+        # The open alerts STANDARD_ERROR, which belong to no rule either, by packed job id.
+        self.warnings: dict[bytes, Alert] = {}
         # The open alerts of rules, by packed job id and alert id. Summary alerts are under NO_JOB.
         self.by_job: dict[bytes, dict[int, Alert]] = {}
         # These count the changes, since the state was loaded, to the rules that time alone can trigger, and to the
@@ -185,6 +187,8 @@ class AlertIndex:
         if rule := self.rule_of(alert):
             rule.open[alert.job_id] = alert
             self.by_job.setdefault(keys.pack_id(alert.job_id), {})[alert.id] = alert
+        elif alert.kind == ALERT_KIND_STANDARD_ERROR:
+            self.warnings[keys.pack_id(alert.job_id)] = alert
         else:
             self.alarms[alerts.subject_of(alert)] = alert
 
@@ -195,6 +199,8 @@ class AlertIndex:
             del rule.open[alert.job_id], self.by_job[packed_job][alert.id]
             if not self.by_job[packed_job]:
                 del self.by_job[packed_job]
+        elif alert.kind == ALERT_KIND_STANDARD_ERROR:
+            del self.warnings[keys.pack_id(alert.job_id)]
         else:
             del self.alarms[alerts.subject_of(alert)]
 

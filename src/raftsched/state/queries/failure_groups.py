@@ -5,8 +5,8 @@ import re
 
 from raftsched.model import levels
 from raftsched.model.command_programs import programs_of
-from raftsched.model.failure_groups import FailureGroup, Task, earlier_group_of, group_of
-from raftsched.model.handler_sets import DECLARED_AS_LABEL, SHELL_HANDLER
+from raftsched.model.failure_groups import FailureGroup, Task, earlier_group_of, group_of, is_minor, minor_group
+from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, DECLARED_AS_LABEL, SHELL_HANDLER
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.contents import place_of_payload
 from raftsched.store import keys, rows
@@ -28,19 +28,26 @@ class Grouper:
     def __init__(self, view: View) -> None:
         self._view = view
         self._has_tasks = level_of(view) >= levels.FAILURES_BY_TASK
+        self._has_lines = level_of(view) >= levels.GROUPS_BY_LINE
 
     def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
         if not self._has_tasks:
             return earlier_group_of(failure.error_class, failure.error)
-        return group_of(self._task(execution, execution_row), failure.error_class, failure.error)
+        task = self._task(execution, execution_row, has_lines=self._has_lines)
+        if task.source == "line" and is_minor(task.name, failure.error):
+            return minor_group(task.namespace)
+        return group_of(task, failure.error_class, failure.error)
 
     def is_in(self, group: str, execution: int, execution_row: bytes, failure: Failure) -> bool:
         """An id from an earlier level keeps its meaning, because a bulk action or a script may still have it."""
-        return self.group(execution, execution_row, failure).id == group or (
-            self._has_tasks and earlier_group_of(failure.error_class, failure.error).id == group
-        )
+        if self.group(execution, execution_row, failure).id == group:
+            return True
+        if not self._has_tasks:
+            return False
+        of_level_6 = group_of(self._task(execution, execution_row, has_lines=False), failure.error_class, failure.error)
+        return group in (of_level_6.id, earlier_group_of(failure.error_class, failure.error).id)
 
-    def _task(self, execution: int, execution_row: bytes) -> Task:
+    def _task(self, execution: int, execution_row: bytes, *, has_lines: bool) -> Task:
         view = self._view
         profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
         if profile.handler != SHELL_HANDLER:
@@ -51,6 +58,8 @@ class Grouper:
             decoded = rows.JobRow.unpack(job_row)
             if declared := decoded.labels.get(DECLARED_AS_LABEL):
                 return Task(profile.namespace, declared, "declaration")
+            if has_lines and CRONTAB_SOURCE_LABEL in decoded.labels and (line := command_of_job(view, job)):
+                return Task(profile.namespace, line, "line")
             if step := step_name(view, job):
                 return Task(profile.namespace, step.title, "step")
             if is_recurring(view, packed_job, job_row):
@@ -72,6 +81,11 @@ def own_group_id(view: View, execution: int, execution_row: bytes, group: Failur
     if execution <= last_earlier and (failure := failure_of(view, execution, execution_row)):
         return earlier_group_of(failure.error_class, failure.error).id
     return group.id
+
+
+def command_of_job(view: View, job: int) -> str:
+    """Returns the first 1,000 characters of a shell job's command, or "" if it has none."""
+    return _command_in(view.get_part(view.tables.payloads, keys.pack_id(job), 0, _PAYLOAD_BYTES) or b"")
 
 
 def _command_in(payload: bytes) -> str:

@@ -1,7 +1,7 @@
 """A node's table of all unresolved failures with their groups, from which it ranks the groups.
 
 The table is a cache. No decision reads it, and no command maintains it: `updated` compares it with the execution index,
-which is exact, so it follows every way in which a failure can appear or disappear. It holds no errors, and takes 41
+which is exact, so it follows every way in which a failure can appear or disappear. It holds no errors, and takes 42
 bytes for each failure, however different their messages are.
 """
 
@@ -45,6 +45,7 @@ _ROW = np.dtype(
         *((name, "u4") for name in _NAMES),
         # Whether the group can change under the same key: a retry may fail anew, and a command may be edited.
         ("may_change", "?"),
+        ("is_minor", "?"),
     ]
 )
 _NO_GROUP = -1
@@ -130,12 +131,15 @@ class FailureTable:
         return FailureTable(columns, workers, index, max(0, len(missing) - limit), rechecked_until, cost)
 
     def ranking(self, view: View, wanted: ExecutionFilter, limit: int) -> Ranking:
-        """Returns the `limit` largest groups. Among equals, the group with the newest execution comes first."""
+        """Returns the `limit` largest groups. Among equals, the one with the newest execution comes first.
+
+        Minor groups come after all others.
+        """
         chosen = self._matches(view, wanted).nonzero()[0]
         chosen = chosen[np.argsort(self.columns["group"][chosen], kind="stable")]
         starts = np.flatnonzero(np.diff(self.columns["group"][chosen], prepend=_NO_GROUP))
         sizes = np.diff(starts, append=len(chosen))
-        largest = np.argsort(-(sizes * len(self.columns["key"]) + chosen[starts + sizes - 1]))[:limit]
+        largest = np.lexsort((-chosen[starts + sizes - 1], -sizes, self.columns["is_minor"][chosen[starts]]))[:limit]
         groups = [self._group(chosen[starts[at] : starts[at] + sizes[at]]) for at in largest.tolist()]
         return Ranking(groups, len(starts), len(chosen))
 
@@ -204,10 +208,11 @@ def _rows(read: _Read, wanted: Ints, start: int, workers: dict[int, str]) -> lis
                 of_profile[packed] = ids, profile.handler == SHELL_HANDLER
             names, is_command = of_profile[packed]
             failure = failure_among(its_attempts, row)
-            group = int(grouper.group(key >> 1, row, failure).id, 16) if failure else _NO_GROUP
+            found_group = failure and grouper.group(key >> 1, row, failure)
+            group, is_minor = (int(found_group.id, 16), found_group.is_minor) if found_group else (_NO_GROUP, False)
             worker = failure.worker if failure else ""
             workers[crc := zlib.crc32(worker.encode())] = worker
-            made.append((key, group, execution_index.change_ms(row), crc, *names, is_command or not key & 1))
+            made.append((key, group, execution_index.change_ms(row), crc, *names, is_command or not key & 1, is_minor))
     return made
 
 

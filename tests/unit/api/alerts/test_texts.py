@@ -36,6 +36,7 @@ async def test_a_failed_command_is_quoted_without_its_secrets(
     assert body["text"].splitlines() == [
         "[test] Alert: Job db1/backup has a dead letter. Worker db1-77, queue db1.",
         "```",
+        "$ backup",
         "exit status 2, output:",
         *["line"] * 9,
         "5432 ***: No space left",

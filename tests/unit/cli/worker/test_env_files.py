@@ -51,9 +51,9 @@ def test_a_value_that_is_quoted_for_a_shell_is_read_back(value: str) -> None:
 
 @pytest.mark.parametrize("line", ["canary", "A='canary", 'A="x" canary', r"A=canary\x", "canary-1=x", "A=canary\0"])
 def test_a_bad_line_is_skipped_and_named_but_not_quoted(tmp_path: Path, line: str) -> None:
-    variables = files_with(tmp_path / "env", f"A='1\n'\n{line}\nB='2'").read()
-    assert variables.values == {"A": "1\n", "B": "2"}
-    (problem,) = variables.problems
+    files = files_with(tmp_path / "env", f"A='1\n'\n{line}\nB='2'")
+    assert files.read().values == {"A": "1\n", "B": "2"}
+    (problem,) = files.check()
     assert problem.startswith(f"{tmp_path}/env: line 3: ")
     assert "canary" not in problem.removeprefix(str(tmp_path))
 
@@ -61,7 +61,7 @@ def test_a_bad_line_is_skipped_and_named_but_not_quoted(tmp_path: Path, line: st
 def test_a_shared_file_must_exist_at_the_start_and_keeps_its_values_later(tmp_path: Path) -> None:
     files = files_with(path := tmp_path / "env", "A=1")
     path.unlink()
-    assert (files.read().values, files.read().problems) == ({"A": "1"}, (f"{path}: No such file or directory",))
+    assert (files.read().values, files.check()) == ({"A": "1"}, [f"{path}: No such file or directory"])
     with pytest.raises(BadEnvFile, match="No such file"):
         EnvFiles([path])
 
@@ -73,9 +73,9 @@ def test_a_users_file_reaches_only_that_user(tmp_path: Path) -> None:
     (users / "ann.env").write_text("A=for-ann\na typo")
     files = EnvFiles([tmp_path / "all"], users)
     ann = files.read("ann")
-    assert (ann.values, ann.mask("for-ann for-all"), len(ann.problems)) == ({"A": "for-ann", "B": "1"}, "*** ***", 1)
+    assert (ann.values, ann.mask("for-ann for-all"), len(files.check())) == ({"A": "for-ann", "B": "1"}, "*** ***", 1)
     for other in map(files.read, ("bob", "..", "../outside", str(tmp_path / "outside"))):
-        assert (other.values["A"], other.mask("for-ann"), other.problems) == ("for-all", "for-ann", ())
+        assert (other.values["A"], other.mask("for-ann")) == ("for-all", "for-ann")
     (users / "ann.env").unlink()
     assert files.read("ann").values["A"] == "for-all"
 

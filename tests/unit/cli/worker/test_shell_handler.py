@@ -64,10 +64,9 @@ async def test_the_payload_decides_what_is_reported(
     assert await outcome(command, env, EnvFiles([file])) == expected
 
 
-async def test_a_run_warns_of_a_bad_line_but_not_of_standard_error_by_default(tmp_path: Path) -> None:
+async def test_a_run_warns_neither_of_a_bad_line_nor_of_standard_error_by_default(tmp_path: Path) -> None:
     (file := tmp_path / "env").write_text("PASSWORD=a\\b")
-    warning = f"{file}: line 1: put a value with a backslash in single quotes; the line is skipped"
-    assert await outcome("echo why >&2", {}, EnvFiles([file])) == ("why\n", warning)
+    assert await outcome("echo why >&2", {}, EnvFiles([file])) == ("why\n", "")
 
 
 @pytest.mark.parametrize("statuses", ["0", "256", "1,", "1 2", "-1", "one"])

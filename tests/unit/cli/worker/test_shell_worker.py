@@ -86,12 +86,23 @@ def test_a_restart_lets_the_command_finish_in_the_background(host: Host) -> None
 
 
 @pytest.mark.suite("long")
-def test_a_bad_line_is_logged_before_any_command_and_stops_none(host: Host, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_bad_line_is_reported_until_it_is_fixed_and_stops_no_command(
+    host: Host, capfd: pytest.CaptureFixture[str]
+) -> None:
     (shared := host.directory / "shared").write_text("a typo")
     host.start_worker(f"--env-file={shared}", f"--user-env-dir={host.directory}")
     host.wait_for(host.send("true"), "SUCCEEDED")
     (host.directory / "ann.env").write_text("A=b\nB=c\\d")
     until(lambda: "ann.env: line 2" in capfd.readouterr().err, "the warning")
+
+    def reported() -> str:
+        return "".join(one.error for one in host.client.health().problems if one.kind == "WORKER_WARNING")
+
+    until(lambda: "shared: line 1" in reported(), "the first problem")
+    shared.write_text("")
+    until(lambda: "ann.env: line 2" in reported() and "shared" not in reported(), "the second problem")
+    (host.directory / "ann.env").unlink()
+    until(lambda: not reported(), "the problem's end")
 
 
 def test_pid_1_drains_in_the_foreground(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -393,7 +393,9 @@ class AnyCommand(AnyOrder):
         for execution in block.executions[:5]:
             progress = {"value": b"1", "sequence": sequence} if sequence else None
             note = command.notes.add(token=block.token, execution_id=execution, output=output, progress=progress)
-            note.MergeFrom(Note(output_head=output[:1], omitted_bytes=omitted_bytes, output_kind=kind))
+            note.MergeFrom(
+                Note(output_head=output[:1], omitted_bytes=omitted_bytes, output_kind=kind, warning=output[:1])
+            )
         self.node.do(command)
 
     @rule(key=st.sampled_from(["x", "y"]), records_start=st.booleans(), data=st.data())

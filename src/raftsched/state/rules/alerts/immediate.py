@@ -16,7 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
-from raftsched.state.rules.alerts import lifecycle
+from raftsched.state.rules.alerts import lifecycle, standard_error
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.batch import ExecutionBatch
@@ -57,6 +57,8 @@ MAX_SUCCESSES = 16
 def raise_and_resolve(context: ApplyContext) -> None:
     """Evaluates the alert rules against the entry's events. Call once, at the end of the entry."""
     book = context.alerts
+    if book.warnings:
+        standard_error.resolve_cleared(context)
     if not book.rules:
         return
     watched = [whole for whole in context.feed.changes if whole.type in _MAY_RAISE or whole.type in _MAY_RESOLVE]

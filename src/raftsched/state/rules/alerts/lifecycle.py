@@ -66,7 +66,7 @@ def _open(context: ApplyContext, alert: Alert) -> None:
 def set_execution(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
     """Changes the execution and the error that an open alert refers to. Emits no event."""
     alert.execution_id, alert.error = execution, error[: alerts.ERROR_MAX_LENGTH]
-    key = alert_rows.open_alert(alert.id, is_alarm=False)
+    key = alert_rows.open_alert(alert.id, is_alarm=not alert.rule)
     context.writer.put(context.tables.alerts, key, alert.SerializeToString())
 
 

@@ -18,7 +18,7 @@ import numpy as np
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.memory.profile_columns import Traits
+from raftsched.state.memory.profile_columns import ProfileColumns, Traits
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import fire_singly
@@ -48,9 +48,8 @@ class FirePlan:
     Invariant: nothing has been recorded for a job that `fires_singly`, and the later fields do not apply to it.
     """
 
-    def __init__(self, context: ApplyContext, heads: JobHeads, due_ms: Ints) -> None:
-        self._context, self._heads = context, heads
-        self._profiles = context.catalog.columns(heads["profile"])
+    def __init__(self, context: ApplyContext, heads: JobHeads, profiles: ProfileColumns, due_ms: Ints) -> None:
+        self._context, self._heads, self._profiles = context, heads, profiles
         self._timetables: dict[int, Timetable] = {}
         self.due_ms = due_ms
         self.recurs: Mask = heads.records["schedule"].astype(np.bool_)

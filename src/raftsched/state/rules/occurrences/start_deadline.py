@@ -7,6 +7,8 @@ backfills and occurrences started by upstreams run however old their scheduled t
 
 from collections.abc import Sequence
 
+import numpy as np
+
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -15,10 +17,12 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, end_as_revoked, leave_waiting
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Work, WorkKind
+from raftsched.store.jobs.job_heads import JobHeads
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
@@ -111,6 +115,38 @@ def skip_expired_ticks(
     return left_ms
 
 
+def skip_stale_runs(context: ApplyContext, heads: JobHeads, due_ms: Ints, chosen: Mask) -> bool:
+    """Skips those waiting runs of the chosen due jobs whose place the due tick must take. Returns whether any were.
+
+    Otherwise the tick would be skipped for overlapping a run that then expires, and nothing would wait for a worker
+    until the following tick. A run that a worker could take keeps its place in the queue up to its deadline, or a
+    backlog could starve the job.
+    """
+    if context.level < levels.STALE_RUNS_GIVE_WAY:
+        return False
+    chosen = chosen & (heads["schedule"] != 0) & (heads["last_execution"] != 0)
+    chosen[chosen] = context.executions.statuses(heads["last_execution"][chosen]) == ExecutionState.PENDING
+    ticks_ms, execution_keys = heads["scheduled_for_ms"][chosen], arrays.as_keys(heads["last_execution"][chosen])
+    next_ms = context.ticks.next_ticks.after(heads["schedule"][chosen], ticks_ms)
+    next_due_ms = np.where(next_ms, next_ms + due_ms[chosen] - ticks_ms, 0).tolist()
+    until_ms = dict(zip(execution_keys, next_due_ms, strict=True))
+    found = context.executions.get_many(sorted(until_ms))
+    stale = [(key, row) for key, row in found if _is_stale(context, row, until_ms[key])]
+    _skip_waiting(context, stale)
+    return bool(stale)
+
+
+def _is_stale(context: ApplyContext, execution_row: bytes, next_due_ms: int) -> bool:
+    """Whether a waiting run has expired, or has no worker and will expire before `next_due_ms` (0: unknown)."""
+    settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    namespace, queue, handler = settings.source
+    is_served = any(one.takes(handler, namespace) for one in context.worker_groups.serving(queue))
+    wait_ms = 0 if is_served else max((next_due_ms or keys.MAX_MS) - 1 - context.now_ms, 0)
+    scheduled_for_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) - wait_ms
+    has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
+    return not has_begun and has_passed(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
+
+
 def _has_downstreams(context: ApplyContext, packed_job: bytes) -> bool:
     return context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
 
@@ -137,10 +173,7 @@ def on_deadlines(context: ApplyContext, timers: Sequence[bytes], budget: Budget)
         owners = [(keys.pack_id(number), place) for _, _, number, place in map(keys.unpack_deadline, some)]
         found = context.executions.get_many(sorted({key for key, place in owners if not place}))
         waiting = [(key, row) for key, row in found if row[rows.EXECUTION_STATUS] in _WAITING]
-        expired = [(key, row) for key, row in waiting if has_expired(context, row)]
-        for execution_key, execution_row in expired:
-            leave_waiting(context, execution_key, execution_row)
-        _skip_all(context, expired)
+        _skip_waiting(context, [(key, row) for key, row in waiting if has_expired(context, row)])
         for packed_job, place in owners:
             if place:
                 _skip_queued(context, packed_job, place)
@@ -171,6 +204,12 @@ def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> N
     """Cancels an execution that the caller has removed from the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
     _record_ended(context, execution_row)
+
+
+def _skip_waiting(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:
+    for execution_key, execution_row in executions:
+        leave_waiting(context, execution_key, execution_row)
+    _skip_all(context, executions)
 
 
 def _skip_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:

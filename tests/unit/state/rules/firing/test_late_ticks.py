@@ -138,6 +138,8 @@ def test_late_jobs_run_and_skip_the_same_ticks_as_they_do_singly(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, seed: int
 ) -> None:
     """Level 6 skips expired ticks and executions one at a time, and so is a reference for their batches."""
+    if level < levels.STALE_RUNS_GIVE_WAY:
+        monkeypatch.setattr(levels, "STALE_RUNS_GIVE_WAY", levels.HIGHEST + 1)
     found = history(node, seed)
     reference = Node(tmp_path / "reference", level=level)
     monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))

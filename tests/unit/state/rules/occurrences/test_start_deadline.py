@@ -1,5 +1,7 @@
 """Start deadlines: an occurrence that no worker has leased in time never starts."""
 
+import pytest
+
 from raftsched.state.results import Leased
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
@@ -23,6 +25,27 @@ def test_an_execution_that_no_worker_leases_is_recorded_as_skipped(node: Node) -
     assert node.skipped(job) == [(START_MS, START_MS, 1, DEADLINE)]
     assert node.machine.next_deadline_ms() is None
     node.check()
+
+
+@pytest.mark.parametrize("every_min", [1, 4, 7, 10])
+def test_a_run_always_waits_for_a_worker_that_is_away(node: Node, every_min: int) -> None:
+    (job,) = node.create(every_ms=every_min * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS)
+    for _ in range(25):
+        node.fire()
+        node.tick()
+        assert [one.status for one in node.executions_of(job)].count(PENDING) == 1
+        node.advance(MINUTE_MS)
+    node.check()
+
+
+def test_a_run_keeps_its_place_among_a_workers_backlog_until_its_deadline(node: Node) -> None:
+    (job,) = node.create(every_ms=7 * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS)
+    session = node.open_session(ttl_ms=60 * MINUTE_MS)
+    node.fire()
+    node.advance(7 * MINUTE_MS)
+    node.fire()
+    assert node.lease(session).scheduled_for_ms == (START_MS,)
+    assert [reason for *_, reason in node.skipped(job)] == [execution_pb2.SKIP_REASON_OVERLAP]
 
 
 def test_a_lease_that_comes_too_late_gets_nothing(node: Node) -> None:

@@ -1,0 +1,100 @@
+"""The health report and the failure groups of imported crontabs, and the judgement of their hosts."""
+
+from datetime import timedelta
+
+import pytest
+
+from raftsched.client import InvalidField, JobSpec, RetryPolicy
+from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.state.results import Leased, SessionOpened
+from raftsched.v1 import worker_pb2
+from tests.unit.api.harness import Harness
+
+SILENT, FULL = "exit status 1, no output", "exit status 11, output:\nrsync: No space left on device"
+
+
+async def add_line(harness: Harness, host: str, name: str, command: str) -> int:
+    labels, retry = {"host": host, "crontab.source": "root"}, RetryPolicy(max_attempts=1)
+    spec = JobSpec(
+        "shell.run",
+        name=f"{host}/{name}",
+        queue=host,
+        every=timedelta(hours=1),
+        labels=labels,
+        retry=retry,
+        payload={"command": command},
+    )
+    return (await harness.client.create_spec(spec)).id
+
+
+def connect(harness: Harness, host: str) -> int:
+    opened = harness.core.apply(Command(open_session={"worker": host, "queues": [host], "ttl_ms": 86_400_000}))
+    assert isinstance(opened, SessionOpened)
+    return opened.session
+
+
+def run(harness: Harness, session: int, host: str, errors: dict[int, str], warnings: dict[int, str]) -> None:
+    """Runs the host's due jobs. Those in `errors` fail, and the others succeed with their warnings."""
+    leased = harness.core.apply(Command(lease={"session": session, "queues": [host], "limit": 100}))
+    assert isinstance(leased, Leased)
+    for execution, job in zip(leased.executions, leased.jobs, strict=True):
+        if job in errors:
+            failure = command_pb2.FailedExecution(token=leased.token, execution=execution, error=errors[job])
+            harness.core.apply(Command(fail={"failures": [failure]}))
+        else:
+            note = worker_pb2.Note(token=leased.token, execution_id=execution, warning=warnings[job])
+            harness.core.apply(Command(keep_notes={"notes": [note]}))
+            block = {
+                "token": leased.token,
+                "executions": execution.to_bytes(8),
+                "started_ms": bytes(8),
+                "ended_ms": bytes(8),
+            }
+            harness.core.apply(Command(ack={"blocks": [block]}))
+
+
+async def test_a_host_is_a_problem_until_it_has_a_worker_or_no_jobs(harness: Harness) -> None:
+    async def summaries() -> list[str]:
+        return [one.summary for one in (await harness.client.health(linearizable=True)).problems]
+
+    jobs = {host: await add_line(harness, host, "backup", "true") for host in ("db1", "db2", "db3", "db4")}
+    await harness.create(queue="later", delay=timedelta(hours=1))
+    connect(harness, "db1")
+    await harness.client.pause_queue("db2")
+    await harness.client.cancel(jobs["db3"])
+    assert await summaries() == ["The host db4 cannot run its jobs: no worker takes shell.run from its queue."]
+    found = [(one.name, one.has_worker, one.paused) for one in await harness.client.hosts()]
+    assert found == [("db1", True, False), ("db2", False, True), ("db4", False, False)]
+    assert [bool(one.problem) for one in await harness.client.hosts(["db01", "db1"])] == [True, False]
+    with pytest.raises(InvalidField, match="names"):
+        await harness.client.hosts(["no queue"])
+    connect(harness, "db4")
+    assert await summaries() == []
+
+
+async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) -> None:
+    hosts, errors, warnings = [f"web{number}" for number in range(7)], {}, {}
+    for host in hosts:
+        errors[await add_line(harness, host, "backup", "rsync -a /srv vault:")] = FULL
+        errors[await add_line(harness, host, "quiet", "./report 2>/dev/null")] = SILENT
+        warnings[await add_line(harness, host, "dump", "pg_dump shop | gzip > shop.gz")] = (
+            f"pg_dump: no reply from 10.0.0.{host[-1]}"
+        )
+        for name in "abc":
+            errors[await add_line(harness, host, name, f"test -e {name} && ./send {name}")] = SILENT
+    sessions = {host: connect(harness, host) for host in hosts}
+    harness.fire_after(hours=1)
+    for host in hosts:
+        run(harness, sessions[host], host, errors, warnings)
+    groups = (await harness.client.failures(linearizable=True)).groups
+    assert {(one.task, one.count, one.worker_count, one.is_minor) for one in groups[:2]} == {
+        ("rsync -a /srv vault:", 7, 7, False),
+        ("./report 2>/dev/null", 7, 7, False),
+    }
+    assert [(one.count, one.is_minor) for one in groups[2:]] == [(21, True)]
+    problems = (await harness.client.health(linearizable=True)).problems
+    assert [one.kind for one in problems] == ["FAILING", "FAILING", "STANDARD_ERROR", "DEAD_LETTERS", "FAILING"]
+    assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
+    assert problems[2].summary.endswith("pg_dump shop | gzip > shop.gz")
+    assert problems[4].summary.startswith("21 crontab lines on ")

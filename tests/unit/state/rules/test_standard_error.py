@@ -1,0 +1,71 @@
+"""A command that succeeds but writes to standard error has one alert, until it runs cleanly."""
+
+from contextlib import closing
+from pathlib import Path
+
+from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.model import levels
+from raftsched.state.results import Leased
+from raftsched.store.records import alert_rows
+from raftsched.v1 import alert_pb2, worker_pb2
+from tests.unit.state.support.alerts import alert_events
+from tests.unit.state.support.machines import MINUTE_MS, Node
+
+DUMP_FAILED = "pg_dump: error: connection to server failed"
+
+
+def warn(node: Node, leased: Leased, warning: str) -> None:
+    note = worker_pb2.Note(token=leased.token, execution_id=leased.executions[0], warning=warning)
+    node.do(command_pb2.KeepNotes(notes=[note]))
+
+
+def run_next(node: Node, session: int, warning: str = "") -> Leased:
+    node.fire()
+    warn(node, leased := node.lease(session), warning)
+    node.ack(leased.token, leased.executions)
+    node.advance(MINUTE_MS)
+    return leased
+
+
+def line(node: Node, handler: str = "shell.run") -> int:
+    node.create(every_ms=MINUTE_MS, handler=handler, names=["db1/dump"])
+    return node.open_session(ttl_ms=60 * MINUTE_MS)
+
+
+def test_a_line_has_one_alert_until_it_runs_cleanly(node: Node) -> None:
+    channel = alert_pb2.AlertChannel(name="ops", email="ops@example.com", cluster_alarms=True)
+    node.do(alerting_pb2.PutAlertChannel(channel=channel))
+    session = line(node)
+    first = run_next(node, session, "an earlier error")
+    node.drop_memory()
+    latest = run_next(node, session, DUMP_FAILED)
+    warn(node, first, "a late copy")
+    (alert,) = node.machine.alerts.open.values()
+    assert (alert.job_name, alert.execution_id, alert.error) == ("db1/dump", latest.executions[0], DUMP_FAILED)
+    assert len([*alert_rows.scan(node.machine.view(), alert_rows.deliveries_of("ops"))]) == 1
+    run_next(node, session)
+    warn(node, latest, "a late copy")
+    assert alert_events(node) == ["+1", "-1"]
+    node.check()
+
+
+def test_the_alert_outlasts_a_failure_and_ends_with_its_job(node: Node) -> None:
+    run_next(node, session := line(node), DUMP_FAILED)
+    node.fire()
+    failing = node.lease(session)
+    node.fail(failing.token, failing.executions, permanent=True)
+    assert alert_events(node) == ["+1"]
+    node.do(command_pb2.CancelJob(job=1))
+    assert alert_events(node) == ["+1", "-1"]
+
+
+def test_only_a_shell_job_can_raise_it(node: Node) -> None:
+    run_next(node, line(node, "mail.send"), DUMP_FAILED)
+    assert alert_events(node) == []
+
+
+def test_an_earlier_level_ignores_a_warning(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.WARNINGS - 1)
+    with closing(node.machine):
+        run_next(node, line(node), DUMP_FAILED)
+        assert alert_events(node) == []
