@@ -2,8 +2,8 @@
 
 The model has no roles, rate limits, jitter, changes of schedule or calendars that move ticks, and checks a job's
 place in its queue only with `fifo`. No job name moves between a step and a single job, and no declared job depends on a
-step. Lost leases, and commands between the slices of a large spawn or cancel, are left to the simulator. Named
-schedules have a model of their own, in `reminders/`.
+step. Its one queue always has workers. Lost leases, and commands between the slices of a large spawn or cancel, are
+left to the simulator. Named schedules have a model of their own, in `reminders/`.
 
 Where the manual allows several outcomes, the model copies the node's choice:
 

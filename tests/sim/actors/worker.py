@@ -386,6 +386,7 @@ class SimWorker:
             self._heartbeats[self._heartbeat] = self._timeline.now_us
             draining = self._is_draining or session % 7 == 0
             beat = worker_pb2.Heartbeat(sequence=self._heartbeat, held_tokens=self._tokens(), draining=draining)
+            beat.warning = "a bad line" if session % 5 == 0 and self._heartbeat % 8 < 4 else ""
             self._send(stream, worker_pb2.WorkerMessage(heartbeat=beat))
             self._heartbeats.pop(self._heartbeat - 64, None)
         self._soon(self._heartbeat_us, partial(self._beat, session))

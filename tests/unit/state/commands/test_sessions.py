@@ -20,6 +20,20 @@ def test_sessions_have_dense_ids_and_remember_their_worker(node: Node) -> None:
     assert (row.worker, row.queues, row.expiry_ms) == ("eins", ("a", "b"), START_MS + 10_000)
 
 
+@pytest.mark.parametrize(("level", "kept"), [(levels.LEVEL_6, ""), (levels.HIGHEST, "é" * 300)])
+def test_a_session_keeps_the_warning_of_its_newest_heartbeat(tmp_path: Path, level: int, kept: str) -> None:
+    def after(sequence: int, warning: str) -> tuple[tuple[str, ...], str]:
+        node.do(command_pb2.Renew(sessions=[{"session": session, "sequence": sequence, "warning": warning}]))
+        node.drop_memory()
+        return node.machine.sessions[session].queues, node.machine.sessions[session].warning
+
+    node = Node(tmp_path, level=level)
+    session = node.open_session("a", "b")
+    assert after(2, "é" * 70_000) == after(1, "") == (("a", "b"), kept)
+    assert after(3, "") == (("a", "b"), "")
+    node.machine.close()
+
+
 def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session, 3)
