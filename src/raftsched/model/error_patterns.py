@@ -4,7 +4,7 @@ Values are quoted strings, paths, URLs, host names, numbers, times and ids. Thre
 because they tell causes apart: status codes, names from the program or its schema, such as a missing column, and the
 message in a JSON body or a structured log line.
 
-The ids of failure groups follow from the pattern, so a change to these rules needs a new level. The expressions are
+The ids of failure groups and some alerts follow from these rules, so a change needs a new level. The expressions are
 ASCII-only, because the nodes' Pythons may have different Unicode tables. They repeat no group possessively,
 because Python 3.11.4 and earlier get that wrong.
 """
@@ -34,6 +34,11 @@ _ERROR_MESSAGE = re.compile(
     r"(?i:error|exception|fatal|failed)\]?: | \b(?:ERROR|FATAL|CRITICAL)\b | Error[ ]\[ | ^curl:[ ]\("
     r"""| (?i: level"?[:=][ ]?"?(?:error|fatal) )""",
     _FLAGS,
+)
+# Matches more than _ERROR_MESSAGE: whatever tells a program's complaint from its progress and warnings.
+TROUBLE = re.compile(
+    r"error|fatal|fail|denied|refused|cannot|can't|could not|unable|timed out|no such|no space|not found",
+    re.IGNORECASE | re.ASCII,
 )
 _GO_PANIC = ("panic: ", "fatal error: ")
 _GRPC_STATUS = "\tstatus = StatusCode."

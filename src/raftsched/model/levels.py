@@ -199,7 +199,7 @@ REPORTED_WAITS = 7  # Nodes report whether calls wait for results, so that succe
 RECORDED_ANSWERS = 7  # A call that has changed nothing is remembered, so that its late copies change nothing either.
 STALLED_WORKERS = 7  # A session records that its worker's reports do not get through.
 WARNINGS = 7  # A command that succeeds but writes to standard error raises an alert.
-GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones together.
+GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones are minor.
 STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about to miss its start deadline.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 

@@ -11,9 +11,9 @@ from raftsched.api.alerts.redaction import Redactor
 from raftsched.model import alerts
 from raftsched.model.failure_groups import main_line
 from raftsched.state.queries.executions import attempts_of, get_execution, output_of, own_payload
-from raftsched.state.queries.failure_groups import command_of_job
 from raftsched.state.queries.jobs import get_whole_job
 from raftsched.store.environment import View
+from raftsched.store.jobs.shell_commands import command_of_job
 from raftsched.v1.alert_pb2 import ALERT_KIND_SILENT, ALERT_KIND_STANDARD_ERROR, Alert
 
 # The handler of shell workers. The output of other handlers is an application's log, which messages do not quote.

@@ -2,14 +2,15 @@
 
 from collections.abc import Sequence
 
+from raftsched.api.alerts.details import read_details
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alerts import ms_of
-from raftsched.model.error_patterns import cause_line, without_values
+from raftsched.model.error_patterns import TROUBLE, without_values
 from raftsched.model.phrases import hosts_phrase
-from raftsched.state.queries.failure_groups import command_of_job
 from raftsched.state.queries.hosts import Host
 from raftsched.store.environment import View
+from raftsched.store.jobs.shell_commands import command_of_job
 from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import HealthProblem
 
@@ -27,15 +28,19 @@ def _describe_host(host: Host) -> HealthProblem:
 
 
 def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[HealthProblem]:
-    """Returns a problem for each command and cause among the open alerts STANDARD_ERROR, the newest first."""
+    """Returns a problem for each command and cause among the open alerts STANDARD_ERROR.
+
+    Those that sound like errors come first, and otherwise the newest.
+    """
     alike: dict[tuple[str, str, str], list[Alert]] = {}
-    for alert in reversed(warnings):
+    for alert in sorted(warnings, key=lambda alert: (not TROUBLE.search(alert.error), -alert.id)):
         command = command_of_job(view, alert.job_id)
-        alike.setdefault((alert.namespace, command, without_values(cause_line(alert.error))), []).append(alert)
+        alike.setdefault((alert.namespace, command, without_values(_cause(alert.error))), []).append(alert)
 
     def describe(case: tuple[str, str, str]) -> HealthProblem:
         newest, hosts = alike[case][0], hosts_phrase([alert.queue for alert in alike[case]])
-        command = case[1] if len(case[1]) <= _COMMAND_LENGTH else f"{case[1][:_COMMAND_LENGTH]}…"
+        masked = read_details(view, newest)
+        command = masked.command[:_COMMAND_LENGTH] + "…" * (len(masked.command) > _COMMAND_LENGTH)
         return problem(
             "STANDARD_ERROR",
             f"A command has written to standard error on {hosts}, although it has succeeded: {command}",
@@ -47,7 +52,12 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
             handler=newest.handler,
             job_id=newest.job_id,
             execution_id=newest.execution_id,
-            error=newest.error,
+            error=_cause(masked.error),
         )
 
     return first_few([*alike], describe, "commands that have written to standard error", "alert list")
+
+
+def _cause(warning: str) -> str:
+    lines = warning.split("\n")
+    return next(filter(TROUBLE.search, reversed(lines)), lines[-1])

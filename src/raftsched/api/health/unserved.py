@@ -6,7 +6,7 @@ goes by handler, namespace and worker group (the workers of a queue that have th
 
 import shlex
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -69,11 +69,11 @@ class _Search:
 
 
 def unserved_problems(
-    view: View, machine: Machine, figures: QueueFigures, now_ms: int
+    view: View, machine: Machine, figures: QueueFigures, now_ms: int, but: Collection[str] = ()
 ) -> tuple[list[HealthProblem], bool]:
     """Returns the problems, longest-waiting queue first, and whether the search ran out of budget.
 
-    Paused queues are not reported.
+    Paused queues and those in `but` are not reported.
     """
     queues: list[str] = []
     search = _Search(view, machine)
@@ -81,7 +81,7 @@ def unserved_problems(
         search.work += 1
         if search.work > MAX_WORK:
             break
-        if queue in machine.queues.pauses:
+        if queue in machine.queues.pauses or queue in but:
             continue
         if not (worker_groups := machine.worker_groups_of(queue)):
             queues.append(queue)

@@ -108,14 +108,14 @@ class HealthChecker:
             ejected = ejected_workers(view)
             failing = without_workers_faults(view, failing_jobs(view, now_ms), ejected)
             figures = queue_figures(view, machine.queues, now_ms)
-            unserved, is_partial = unserved_problems(view, machine, figures, now_ms)
-            unregistered, has_unread_reports = schedule_problems(view)
+            # A host's problem says more than its alarm, or than the problem of its waiting runs.
             hosts, alarms = [*hosts_in_trouble(view, machine)], alerting.open_alarms(view)
-            warnings = [one for one in alarms if one.kind == ALERT_KIND_STANDARD_ERROR]
-            alarms = [one for one in alarms if one.kind != ALERT_KIND_STANDARD_ERROR]
-            failures, minor_failures = failing_problems(view, failing)
-            # A host's problem says more than that of its waiting runs.
             named = {host.name for host in hosts}
+            unserved, is_partial = unserved_problems(view, machine, figures, now_ms, but=named)
+            unregistered, has_unread_reports = schedule_problems(view)
+            warnings = [one for one in alarms if one.kind == ALERT_KIND_STANDARD_ERROR]
+            alarms = [one for one in alarms if one.kind != ALERT_KIND_STANDARD_ERROR and one.queue not in named]
+            failures, minor_failures = failing_problems(view, failing)
             problems = [
                 *alerting.channel_problems(view),
                 *host_problems(hosts),
@@ -124,7 +124,7 @@ class HealthChecker:
                 *worker_problems(view, ejected),
                 *pace_problems(view, machine),
                 *failures,
-                *(one for one in unserved if one.queue not in named),
+                *unserved,
                 *unregistered,
                 *standard_error_problems(view, warnings),
                 *dead_letter_problems(view),

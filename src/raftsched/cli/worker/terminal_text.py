@@ -2,6 +2,8 @@
 
 import re
 
+from raftsched.model.error_patterns import TROUBLE
+
 # The escape sequences of ECMA-48: control sequences such as colours, operating system commands such as titles and
 # links, and the short ones. The first two may be cut off by the end of the text.
 _ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*(?:[@-~]|\Z)|\][^\a\x1b\n]*\a?|[ -/]*[0-~]|\Z)")
@@ -9,7 +11,6 @@ _ESCAPE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*(?:[@-~]|\Z)|\][^\a\x1b\n]*\a?|[ -/]
 _FIRST_COLUMN = re.compile(r"\x1b\[[01]?G")
 _BACKSPACES = re.compile(r"(\x08+)")
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
-_TROUBLE = re.compile(r"error|fatal|fail|denied|refused|cannot|can't|could not|no such|no space|not found", re.I)
 
 
 def plain_text(text: str) -> str:
@@ -21,7 +22,7 @@ def plain_text(text: str) -> str:
 def telling_part(text: str, most_characters: int) -> str:
     """Shortens plain text to the lines around the last one that sounds like an error, or else to the last lines."""
     lines = [line for line in map(str.strip, _CONTROL.sub("", text).split("\n")) if line]
-    first = next((at for at in reversed(range(len(lines))) if _TROUBLE.search(lines[at])), len(lines) - 1)
+    first = next((at for at in reversed(range(len(lines))) if TROUBLE.search(lines[at])), len(lines) - 1)
     part = "\n".join(lines[first:])
     for line in reversed(lines[:first]):
         if len(line) + len(part) >= most_characters:

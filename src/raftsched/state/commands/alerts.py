@@ -92,7 +92,7 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
     has_changed = before is None or alert_rows.channel_digest(before) != alert_rows.channel_digest(channel)
     channel_health.note_put(context, channel.name, has_changed=has_changed)
     if channel.cluster_alarms and not (before and before.cluster_alarms):
-        for alarm in context.alerts.alarms.values():
+        for alarm in (*context.alerts.alarms.values(), *context.alerts.warnings.values()):
             lifecycle.enqueue_alert(context, channel.name, alarm, alerts.RAISED)
     return Done()
 

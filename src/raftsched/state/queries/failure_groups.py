@@ -1,8 +1,5 @@
 """Finds the task of a failed execution, and with it the failure group (model/failure_groups.py)."""
 
-import json
-import re
-
 from raftsched.model import levels
 from raftsched.model.command_programs import programs_of
 from raftsched.model.failure_groups import FailureGroup, Task, earlier_group_of, group_of, is_minor, minor_group
@@ -14,12 +11,9 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.meta import meta_keys
-
-# A payload may have megabytes, so its command is looked for only at its beginning, and may be cut off.
-_PAYLOAD_BYTES = 16_384
-_COMMAND = re.compile(rb'(?<!\\)"command"\s*:\s*"((?:[^"\\]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4}){0,1000})')
 
 
 class Grouper:
@@ -64,8 +58,8 @@ class Grouper:
                 return Task(profile.namespace, step.title, "step")
             if is_recurring(view, packed_job, job_row):
                 return Task(profile.namespace, decoded.name or f"job {job}", "job")
-        start = view.get_part(*place_of_payload(view, execution, execution_row), 0, _PAYLOAD_BYTES)
-        command = _command_in(start or b"")
+        start = view.get_part(*place_of_payload(view, execution, execution_row), 0, PAYLOAD_BYTES)
+        command = command_in(start or b"")
         return Task(profile.namespace, programs_of(command) or f"job {job}", "program", command)
 
 
@@ -81,16 +75,3 @@ def own_group_id(view: View, execution: int, execution_row: bytes, group: Failur
     if execution <= last_earlier and (failure := failure_of(view, execution, execution_row)):
         return earlier_group_of(failure.error_class, failure.error).id
     return group.id
-
-
-def command_of_job(view: View, job: int) -> str:
-    """Returns the first 1,000 characters of a shell job's command, or "" if it has none."""
-    return _command_in(view.get_part(view.tables.payloads, keys.pack_id(job), 0, _PAYLOAD_BYTES) or b"")
-
-
-def _command_in(payload: bytes) -> str:
-    if (found := _COMMAND.search(payload)) is None:
-        return ""
-    command: str = json.loads(f'"{found[1].decode(errors="replace")}"', strict=False)
-    # JSON can spell half of a surrogate pair, which no message can hold.
-    return command.encode(errors="replace").decode()

@@ -98,3 +98,26 @@ async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) 
     assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
     assert problems[2].summary.endswith("pg_dump shop | gzip > shop.gz")
     assert problems[4].summary.startswith("21 crontab lines on ")
+
+
+async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Harness) -> None:
+    dump = await add_line(harness, "db1", "dump", "mysqldump -pS3cretPw9 shop | gzip")
+    warnings = {dump: "[Warning] a password is insecure\nGot error: S3cretPw9 is wrong\nbye"}
+    for name in "abcdef":
+        warnings[await add_line(harness, "db1", name, f"tar c /{name}")] = "tar: Removing leading slash"
+    session = connect(harness, "db1")
+    harness.fire_after(hours=1)
+    run(harness, session, "db1", {}, warnings)
+    first = (await harness.client.health(linearizable=True)).problems[0]
+    assert (first.summary.partition(": ")[2], first.error) == ("mysqldump -p*** shop | gzip", "Got error: *** is wrong")
+
+
+async def test_each_dead_host_counts_once(harness: Harness) -> None:
+    for host in "abcdef":
+        await add_line(harness, host, "backup", "true")
+    harness.fire_after(hours=1)
+    problems = (await harness.client.health(linearizable=True)).problems
+    assert [one.queue or one.summary for one in problems] == [
+        *"abcd",
+        "There are 2 more hosts that cannot run their jobs.",
+    ]

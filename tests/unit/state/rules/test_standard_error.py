@@ -1,16 +1,21 @@
 """A command that succeeds but writes to standard error has one alert, until it runs cleanly."""
 
+import json
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from raftsched.internal.v1 import alerting_pb2, command_pb2
-from raftsched.model import levels
+from raftsched.model import alerts, levels
+from raftsched.model.failure_groups import SILENT_EXIT
 from raftsched.state.results import Leased
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, worker_pb2
-from tests.unit.state.support.alerts import alert_events
+from tests.unit.state.support.alerts import alert_events, put_rule
 from tests.unit.state.support.machines import MINUTE_MS, Node
 
+CHATTER = "[Warning] Using a password on the command line interface can be insecure."
 DUMP_FAILED = "pg_dump: error: connection to server failed"
 
 
@@ -34,9 +39,9 @@ def line(node: Node, handler: str = "shell.run") -> int:
 
 def test_a_line_has_one_alert_until_it_runs_cleanly(node: Node) -> None:
     channel = alert_pb2.AlertChannel(name="ops", email="ops@example.com", cluster_alarms=True)
-    node.do(alerting_pb2.PutAlertChannel(channel=channel))
     session = line(node)
     first = run_next(node, session, "an earlier error")
+    node.do(alerting_pb2.PutAlertChannel(channel=channel))
     node.drop_memory()
     latest = run_next(node, session, DUMP_FAILED)
     warn(node, first, "a late copy")
@@ -47,6 +52,34 @@ def test_a_line_has_one_alert_until_it_runs_cleanly(node: Node) -> None:
     warn(node, latest, "a late copy")
     assert alert_events(node) == ["+1", "-1"]
     node.check()
+
+
+def test_an_error_after_chatter_is_sent_once_more(node: Node) -> None:
+    session = line(node)
+    for text in (CHATTER, CHATTER, f"{CHATTER}\n{DUMP_FAILED}", DUMP_FAILED, CHATTER, ""):
+        run_next(node, session, text)
+    assert alert_events(node) == ["+1", "+1", "-1"]
+
+
+@pytest.mark.parametrize("kind", alerts.FAILURE_KINDS)
+def test_idle_lines_neither_fill_a_rule_nor_hide_their_own_failure(node: Node, kind: alert_pb2.AlertKind) -> None:
+    def fail_all(errors: dict[int, str]) -> list[str]:
+        before = len(alert_events(node))
+        node.fire()
+        leased = node.lease(session)
+        for execution, job in zip(leased.executions, leased.jobs, strict=True):
+            node.fail(leased.token, [execution], permanent=True, error=errors.get(job, SILENT_EXIT))
+        node.advance(MINUTE_MS)
+        return alert_events(node)[before:]
+
+    node.do(put_rule(kind, **{"failures": 1} if kind == alert_pb2.ALERT_KIND_REPEATED_FAILURES else {}))
+    for command in ["test -e flag && work"] * 12 + ["work 2>/dev/null"]:
+        payload = json.dumps({"command": command}).encode()
+        node.create(every_ms=MINUTE_MS, handler="shell.run", labels={"crontab.source": "root"}, payloads=[payload])
+    session, full = node.open_session(ttl_ms=60 * MINUTE_MS), "exit status 1, output:\nNo space left on device"
+    assert fail_all({}) == [f"+{job}" for job in (*range(1, 11), 13)]
+    assert fail_all({1: full, 12: full}) == ["+1", "+12"]
+    assert fail_all({1: full}) == []
 
 
 def test_the_alert_outlasts_a_failure_and_ends_with_its_job(node: Node) -> None:

@@ -9,7 +9,8 @@ deleted the job, the execution or the profile that a Change refers to, so this m
 from itertools import takewhile
 from typing import cast
 
-from raftsched.model import alerts, levels
+from raftsched.model import alerts, failure_groups, levels
+from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -21,6 +22,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.shell_commands import command_of_job
 from raftsched.v1 import alert_pb2, event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
     ALERT_END_JOB_ENDED,
@@ -94,11 +96,25 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
         if job_row is None:
             continue
         for rule in rules_of_job(groups, job, job_row):
-            if job in rule.open or book.is_muted(rule, now_ms):
+            earlier = rule.open.get(job)
+            if not _is_minor(context, job, job_row, earlier) if earlier else book.is_muted(rule, now_ms):
                 continue
             facts = _skip_breach(rule, change) if batch is None else _breach(context, rule, job_row, batch, offset)
-            if facts is not None:
+            if facts is None:
+                continue
+            is_minor = _is_minor(context, job, job_row, facts)
+            if earlier and not is_minor:
+                lifecycle.escalate(context, earlier, facts.execution_id, facts.error)
+            elif not is_minor or len(rule.open) < alerts.OPEN_FOR_MINOR:
                 lifecycle.raise_breach(context, rule, job, job_row, facts)
+
+
+def _is_minor(context: ApplyContext, job: int, job_row: bytes, alert: Alert) -> bool:
+    """Whether the alert is about a crontab line that may just have had nothing to do."""
+    if alert.error != failure_groups.SILENT_EXIT or context.level < levels.GROUPS_BY_LINE:
+        return False
+    is_line = CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels
+    return is_line and failure_groups.is_minor(command_of_job(context.writer, job), alert.error)
 
 
 def _skip_breach(rule: Rule, change: Change) -> Alert | None:

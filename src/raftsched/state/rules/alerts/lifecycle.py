@@ -70,6 +70,12 @@ def set_execution(context: ApplyContext, alert: Alert, execution: int, error: st
     context.writer.put(context.tables.alerts, key, alert.SerializeToString())
 
 
+def escalate(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
+    """Like `set_execution`, but notifies again. An alert about something harmless must not hide a real error."""
+    set_execution(context, alert, execution, error)
+    _notify(context, alert, event_pb2.EVENT_TYPE_ALERT_RAISED, alerts.RAISED)
+
+
 def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert_pb2.ALERT_END_UNSPECIFIED) -> None:
     """Resolves an open alert: moves it to the bounded history, and notifies its channels."""
     if context.level >= levels.ALERT_DETAILS:

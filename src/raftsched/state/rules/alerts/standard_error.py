@@ -7,6 +7,7 @@ Invariant: a job has at most one such alert, and that names the latest execution
 """
 
 from raftsched.model import alerts
+from raftsched.model.error_patterns import TROUBLE
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.alerts import lifecycle
@@ -31,7 +32,9 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         return
     if alert := book.warnings.get(packed_job):
         if alert.execution_id < note.execution_id:
-            lifecycle.set_execution(context, alert, note.execution_id, note.warning)
+            is_worse = TROUBLE.search(note.warning[: alerts.ERROR_MAX_LENGTH]) and not TROUBLE.search(alert.error)
+            update = lifecycle.escalate if is_worse else lifecycle.set_execution
+            update(context, alert, note.execution_id, note.warning)
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
         alert.namespace, alert.queue, alert.handler = source
