@@ -153,8 +153,8 @@ def import_crontab(
     The jobs differ from cron's in three ways. A tick is skipped while the line's previous run continues, unless you
     give --overlap allow. After an outage, the latest missed tick runs if it is within the start deadline. Output is not
     mailed: standard error raises an alert, unless MAILTO is empty or the comment `# stderr: ignore` is above the line.
-    An exit status other than 0 fails the run, unless a comment such as `# harmless: 1, 24` lists it. See
-    docs/crontabs.md.
+    An exit status other than 0 fails the run, unless a comment such as `# harmless: 1, 24` lists it; MAILTO does not
+    silence such a line. See docs/crontabs.md.
 
     \b
     Examples:

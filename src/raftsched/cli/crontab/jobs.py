@@ -209,10 +209,11 @@ def check_lines(crontab: Crontab, options: ImportOptions) -> tuple[list[ValidLin
 
 def _env(entry: Entry, crontab: Crontab) -> dict[str, str]:
     env = entry.environment | {REPORT_STDERR_VARIABLE: "1"}
-    if env.get("MAILTO") == "" or entry.line in crontab.ignored_stderr:
-        del env[REPORT_STDERR_VARIABLE]
     if statuses := crontab.harmless.get(entry.line):
         env[HARMLESS_STATUS_VARIABLE] = ",".join(map(str, sorted(statuses)))
+    # If a real failure exits with a harmless status, only its standard error shows it. MAILTO must not silence that.
+    if entry.line in crontab.ignored_stderr or (env.get("MAILTO") == "" and not statuses):
+        del env[REPORT_STDERR_VARIABLE]
     return env
 
 

@@ -55,14 +55,14 @@ def plan_import(
     is_foreign: Callable[[str], bool] = lambda _name: False,
     *,
     may_rename: bool = True,
-    written: Sequence[ImportedJob] = (),
+    former: Sequence[ImportedJob] = (),
 ) -> ImportPlan:
     """Plans the import of a crontab whose existing jobs are `jobs`, oldest first.
 
     `is_foreign` says whether a job outside `jobs` has a name. Without `may_rename`, all existing jobs keep their names.
-    If there are no `jobs`, the omitted options come from `written`, the jobs of a file that has not been applied.
+    If there are no `jobs`, the omitted options come from `former`: cancelled jobs, or those of a written file.
     """
-    kept = KeptOptions(crontab, options, jobs or written)
+    kept = KeptOptions(crontab, options, jobs or former)
     lines, invalid = check_lines(crontab, kept.common)
     plan = ImportPlan(kept.common, refused=[*crontab.refused, *invalid])
     plan.is_broken = crontab.has_unreadable_setting or bool(plan.refused and not lines)

@@ -80,6 +80,8 @@ class Report:
             print_results(self.results, dry_run=self.mode.dry_run, read={})
         click.echo(escape_controls(f"\nsource: {options.source}; queue: {options.queue}"))
         click.echo(f"time zone where no CRON_TZ is set: {options.time_zone}")
+        if any(line.line and not line.user for line in taken):
+            click.echo("lines without a user run as the worker's user, which may be root; --user names another")
         for line in taken:
             if line.reason:
                 click.echo(f"line {line.line}: {line.reason}" if line.line else f"job {line.job_id}: {line.reason}")

@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
+from datetime import datetime
 from pathlib import PurePath
 from typing import Any
 
@@ -21,7 +22,18 @@ from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.progress import Show
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER
-from raftsched.client import Ensured, EnsureOutcome, FieldDifference, Job, JobSpec, JobState, ResourceKind, SyncClient
+from raftsched.client import (
+    AlertKind,
+    AlertRule,
+    Ensured,
+    EnsureOutcome,
+    FieldDifference,
+    Job,
+    JobSpec,
+    JobState,
+    ResourceKind,
+    SyncClient,
+)
 from raftsched.client.errors import (
     JobNotFound,
     JobRunning,
@@ -118,24 +130,31 @@ class Rollout:
         return problem
 
     def _check_channels(self, plan: ImportPlan) -> None:
-        """Warns if the lines raise alerts for their standard error, and no channel would get them."""
-        if self._level < levels.WARNINGS or not any(one.line.shell.reports_stderr for one in plan.planned):
+        """Warns if no channel would get the alerts about the host, or about a line's standard error or failure."""
+        if self._level < levels.WARNINGS or not plan.planned:
             return
-        # The caller may lack the right to list channels.
+        gaps, namespace = [], self._client.namespace
+        # The caller may lack the right to list rules or channels.
         with suppress(RaftschedError):
+            rules = [*self._client.alert_rules()]
+            if not all(any(_reports_failures(rule, one) for rule in rules) for one in plan.planned):
+                gaps.append(
+                    "no alert rule with a channel covers all these jobs, so nobody is told when a run fails. Add one "
+                    f"with: raftsched alert rule put failed dead_letter --channel NAME --namespace {namespace}"
+                )
             if not any(channel.cluster_alarms for channel in self._client.alert_channels()):
-                reason = (
+                gaps.append(
                     "no alert channel has cluster alarms, so nobody is told when a command writes to standard error or "
                     "the host is down. Add one with: raftsched alert channel put NAME --url URL --cluster-alarms"
                 )
-                plan.warnings.append(Remark(0, "", reason))
+        if gaps:
+            plan.warnings.append(Remark(0, "", "; and ".join(reversed(gaps))))
 
     def _plan(self, crontab: Crontab) -> ImportPlan:
         found = self._jobs(labels={SOURCE_LABEL: self._options.source})
         jobs = [job for job in found if job.host in self._hosts]
-        plan = plan_import(
-            crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync, written=self._written
-        )
+        former = () if jobs else self._written or self._last_cancelled()
+        plan = plan_import(crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync, former=former)
         if self._lacks_at_most_once:
             reason = (
                 f"the jobs lack at_most_once, which needs level {levels.AT_MOST_ONCE}; the cluster runs level "
@@ -192,6 +211,15 @@ class Rollout:
             return []
         whole = (self._client.get(job.id) if job.omitted_payload_bytes else job for job in found if _counts(job))
         return sorted(map(_imported, whole), key=lambda job: job.id or 0)
+
+    def _last_cancelled(self) -> list[ImportedJob]:
+        """Returns the crontab's jobs that were cancelled last. Earlier ones may have outdated options."""
+        by_time = defaultdict[datetime, list[Job]](list)
+        with suppress(UnknownName):
+            for job in self._client.list(labels={SOURCE_LABEL: self._options.source}, linearizable=True):
+                if job.cancel_time and _imported(job).host in self._hosts:
+                    by_time[job.cancel_time].append(job)
+        return [_imported(self._client.get(job.id)) for job in by_time[max(by_time)]] if by_time else []
 
     def _is_foreign(self, name: str) -> bool:
         """Whether the name, which none of the listed jobs has, is in use. `apply` would adopt a job without an owner.
@@ -309,6 +337,17 @@ def _counts(job: Job) -> bool:
     """Whether the job can be a line's job. The import ignores other jobs, and reuses their names."""
     has_ended = job.state == JobState.COMPLETED and bool(job.end or job.max_runs)
     return not job.workflow_id and (job.state in _UNFINISHED_STATES or has_ended)
+
+
+def _reports_failures(rule: AlertRule, one: PlannedJob) -> bool:
+    return (
+        rule.kind in (AlertKind.DEAD_LETTER, AlertKind.REPEATED_FAILURES)
+        and bool(rule.channels)
+        and rule.job in (None, one.spec.name, one.job and one.job.id)
+        and rule.labels.items() <= one.spec.labels.items()
+        and rule.queue in ("", one.spec.queue)
+        and rule.handler in ("", SHELL_HANDLER)
+    )
 
 
 def _imported(job: Job) -> ImportedJob:

@@ -3,13 +3,24 @@
 import hashlib
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftsched.client import Calendar, CatchUpPolicy, Job, JobSpec, JobState, OverlapPolicy, RetryPolicy, SyncClient
+from raftsched.client import (
+    AlertKind,
+    Calendar,
+    CatchUpPolicy,
+    Job,
+    JobSpec,
+    JobState,
+    OverlapPolicy,
+    RetryPolicy,
+    SyncClient,
+)
 from raftsched.client.errors import NodeTooOld
 from raftsched.model.cron_input import resolve_expression
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
@@ -110,6 +121,39 @@ def test_a_line_keeps_its_own_user_and_a_new_line_gets_the_most_common(site: Sit
     assert site.users() == ["ann", "bob", "bob", "bob"]
     site.load(text, "--sync", "--reset=user", queue="db2")
     assert site.users() == [None] * 4
+
+
+def test_an_emptied_crontab_keeps_the_user_that_it_had_last(site: Site) -> None:
+    site.load("@daily a\n@daily b\n@daily c", "--user=root")
+    site.load("@daily a", "--sync", "--user=nobody")
+    site.load("# @daily a", "--sync")
+    assert "--user nobody" in notes(site.load("@daily a\n@daily b", "--sync"))
+    assert site.users() == ["nobody"] * 2
+    assert "run as the worker's user" in site.cli.text("crontab", "import", *site.arguments("@daily a", "web1"))
+
+
+def test_an_empty_mailto_does_not_silence_a_harmless_status(site: Site) -> None:
+    site.load('MAILTO=""\n# harmless: 1\n@daily a\n# harmless: 1\n# stderr: ignore\n@daily b')
+    assert ["RAFTSCHED_REPORT_STDERR" in json.loads(job.payload)["env"] for job in site.jobs().values()] == [
+        True,
+        False,
+    ]
+
+
+def test_the_import_warns_unless_a_rule_reports_the_failures_of_every_line(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def warns(**changes: Any) -> bool:
+        # This node allows no channel.
+        changed = replace(rule, **{"channels": ("ops",)} | changes)
+        monkeypatch.setattr(SyncClient, "alert_rules", lambda _: [changed])
+        return "when a run fails" in notes(site.load('MAILTO=""\n@daily a\n@daily b'))
+
+    assert f"dead_letter --channel NAME --namespace {site.client.namespace}" in notes(site.load("@daily a", "--plan"))
+    rule = site.client.put_alert_rule("failed", AlertKind.DEAD_LETTER)
+    assert all([warns(channels=()), warns(queue="web1"), warns(handler="h"), warns(labels={"host": "web1"})])
+    assert all([warns(job="db1/a"), warns(kind=AlertKind.SILENT)])
+    assert not any([warns(), warns(queue="db1", labels={"host": "db1"}), warns(kind=AlertKind.REPEATED_FAILURES)])
 
 
 def test_a_written_file_keeps_its_options(site: Site) -> None:
