@@ -34,8 +34,8 @@ def host() -> None:
     """Let a machine join as a shell worker.
 
     Run `host add` on an admin's machine, copy its file to the host, and run `host install` there. `raftsched hosts`
-    then shows how the host's jobs fare. To remove a host, stop its service and run `raftsched token revoke host-NAME`.
-    See docs/shell-workers.md.
+    then shows how the host's jobs fare. To remove a host, stop its service, cancel its jobs with `raftsched job cancel
+    --queue NAME`, and run `raftsched token revoke host-NAME`. See docs/shell-workers.md.
     """
 
 

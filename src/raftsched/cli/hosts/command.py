@@ -2,6 +2,7 @@
 
 import sys
 from collections import Counter, defaultdict
+from contextlib import suppress
 
 import click
 
@@ -16,7 +17,7 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, NOT_FOUND,
 from raftsched.cli.printing.output import print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.searching import ProgressLine
-from raftsched.client import Host, Job, NodeTooOld, SyncClient
+from raftsched.client import AlertKind, Host, Job, NodeTooOld, SyncClient
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _DETAIL_LENGTH = 400
@@ -41,8 +42,8 @@ def hosts(
     """Show on which hosts jobs failed or did not run.
 
     NAME is a job that an `apply` file declares with `hosts`. Without NAME or --label, the command lists recurring
-    jobs. Each line shows a job's latest tick, and problems come first. The exit code is 1 if a job has failed, was
-    skipped, is paused or has no worker, and 3 if no job matches.
+    jobs. Each line shows a job's latest tick, and problems come first. The exit code is 1 if a job has failed, has
+    written to standard error, was skipped, is paused or has no worker, and 3 if no job matches.
 
     \b
     Examples:
@@ -62,7 +63,10 @@ def hosts(
             linearizable=True,
             on_progress=progress.show,
         )
-        statuses = host_statuses(listed := list(jobs), _hosts_of(client, listed))
+        errors = {}
+        with suppress(NodeTooOld):
+            errors = {one.job_id: one.error for one in client.alerts() if one.kind is AlertKind.STANDARD_ERROR}
+        statuses = host_statuses(listed := list(jobs), _hosts_of(client, listed), errors)
         if not statuses:
             advice = "NAME is a job with `hosts` in an apply file; for a single job, use `raftsched why`"
             raise Failure("no job matches", exit_code=NOT_FOUND, reason="JOB_NOT_FOUND", advice=advice if name else "")

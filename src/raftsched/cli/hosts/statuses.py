@@ -1,6 +1,7 @@
 """Decides how the latest tick of each job went, from the list of jobs and the node's judgement of their hosts.
 
-`dashboard/lib/host-status.js` has the same rules, and `tests/dashboard/test_hosts.py` compares the two.
+`dashboard/lib/host-status.js` has the same rules, and `tests/dashboard/test_hosts.py` compares the two. The dashboard
+adds WROTE_ERRORS in `pages/hosts.js`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,6 +11,7 @@ from enum import StrEnum
 
 from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.client import Host, Job, JobState, Run, RunOutcome
+from raftsched.model.error_patterns import cause_line
 
 # The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
 RECENT_RUNS = 4
@@ -33,6 +35,7 @@ class Status(StrEnum):
     SKIPPED = "SKIPPED"
     CANCELLED = "CANCELLED"
     PAUSED = "PAUSED"
+    WROTE_ERRORS = "WROTE_ERRORS"
     WAITING = "WAITING"
     RUNNING = "RUNNING"
     NO_RUN = "NO_RUN"
@@ -69,15 +72,24 @@ class HostStatus:
     next_run_time: datetime | None
 
 
-def host_statuses(jobs: Iterable[Job], hosts: Mapping[tuple[str, str], Host]) -> list[HostStatus]:
-    """Returns the status of each job that is not cancelled, problems first. `hosts` is by queue and handler."""
+def host_statuses(
+    jobs: Iterable[Job], hosts: Mapping[tuple[str, str], Host], errors: Mapping[int | None, str]
+) -> list[HostStatus]:
+    """Returns the status of each job that is not cancelled, problems first.
+
+    `hosts` is by queue and handler. `errors` has the text of each open alert about standard error, by job id.
+    """
     # A finished job keeps its name when a successor takes it, so only the newest job of each name counts.
     newest = {(job.namespace, job.name or job.id): job for job in sorted(jobs, key=lambda job: job.id)}
-    statuses = [_status(job, hosts.get((job.queue, job.handler))) for job in newest.values() if not job.cancel_time]
+    statuses = [
+        _status(job, hosts.get((job.queue, job.handler)), errors.get(job.id))
+        for job in newest.values()
+        if not job.cancel_time
+    ]
     return sorted(statuses, key=lambda one: (_RANKS[one.status], one.host, one.job_name))
 
 
-def _status(job: Job, host: Host | None) -> HostStatus:
+def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
     # The replay of an earlier tick is the newest execution, but must not hide the latest tick.
     executions = (run for run in job.recent_runs if not run.skip_reason)
     run = max(executions, key=lambda run: run.scheduled_for, default=job.last_run)
@@ -92,6 +104,8 @@ def _status(job: Job, host: Host | None) -> HostStatus:
     if not findings:
         findings.append((Status.NO_RUN, "its runs are no longer kept" if job.last_execution_id else "not due yet"))
     latest = findings[0][0]
+    if error is not None:
+        findings.append((Status.WROTE_ERRORS, f"it wrote to standard error: {cause_line(error)}"))
     if job.state is JobState.PAUSED:
         findings.append((Status.PAUSED, "the job is paused" + (f": {job.pause_note}" if job.pause_note else "")))
     if host and (job.next_run_time or latest in (Status.WAITING, Status.RETRYING, Status.RUNNING)):

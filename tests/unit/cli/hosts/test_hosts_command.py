@@ -79,6 +79,18 @@ def test_the_status_follows_the_latest_tick(cli: CommandLine) -> None:
     cli.text("execution", "cancel", str(running["execution_id"]))
 
 
+def test_standard_error_is_a_problem_until_a_clean_run(cli: CommandLine) -> None:
+    fleet = Fleet(cli, "hosts-stderr")
+    fleet.apply(SHELL_QUEUE)
+    payload = {"command": "echo no database >&2 | cat", "env": {"RAFTSCHED_REPORT_STDERR": "1"}}
+    fleet.job("trigger", "shell/backup", "--payload", json.dumps(payload))
+    line = fleet.wait_for("WROTE_ERRORS")
+    assert (line["is_problem"], "no database" in line["detail"]) == (True, True)
+    assert "1 wrote errors" in cli.run("hosts", "--namespace", "hosts-stderr").stdout
+    fleet.job("trigger", "shell/backup")
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
+
+
 def test_a_missed_start_deadline_is_named(cli: CommandLine) -> None:
     fleet = Fleet(cli, "hosts-deadline")
     fleet.job(
