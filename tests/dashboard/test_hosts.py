@@ -61,7 +61,7 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
         shop.call("POST", f"jobs/{job}:delete")
 
 
-def test_silent_lines_hide_no_problem(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_silent_and_recovered_lines_hide_no_problem(visitor: Visitor, shop: Shop, name: str) -> None:
     def add(host: str, line: str, command: str) -> str:
         payload = {"command": command, "env": {"RAFTSCHED_REPORT_STDERR": "1"}}
         settings = {"labels": {"crontab.source": "root"}, "interval": {"every": "864000s", "start": from_now(days=9)}}
@@ -72,20 +72,26 @@ def test_silent_lines_hide_no_problem(visitor: Visitor, shop: Shop, name: str) -
     dump = "echo '<b>no database</b>' >&2 | cat"
     jobs = [add(name, "dump", dump), add(name, "tar", "echo disk full; exit 2")]
     jobs += [add(name, f"guard-{number}", f"test -e /no/spool{number} && true") for number in range(3)]
+    jobs += [add(name, "hidden", "test -e /no/disk 2>/dev/null")]
+    jobs += [blip := add(name, "blip", "echo network is down; exit 2")]
     for job in jobs:
         shop.call("POST", f"jobs/{job}:trigger")
+    shop.run_of(blip, "DEAD_LETTER")
+    shop.call("POST", f"jobs/{blip}:trigger", payload={"command": "true"})
     jobs.append(add(f"{name}-down", "dump", dump))
     try:
         visitor.open(shop.url)
         rows = visitor.card("Problems").locator("tbody tr, li")
-        expect(rows).to_contain_text([f"The host {name}-down", "disk full", "<b>no database</b>", "3 crontab lines"])
+        expect(rows).to_contain_text(
+            [f"The host {name}-down", "disk full", "<b>no database</b>", "network is down", "3 crontab lines"]
+        )
         visitor.sees("3 crontab lines", within=rows.last)
         visitor.check_accessibility()
         rows.get_by_role("link", name=f"The host {name}-down").click()
         visitor.sees("1 problem in 1 job")
 
         visitor.open(shop.url, f"hosts?host={name}")
-        visitor.sees("1 failed, 1 wrote errors, 3 failed silently")
+        visitor.sees("2 failed, 1 wrote errors, 3 failed silently")
         visitor.main.get_by_role("link", name="Wrote errors").click()
         visitor.sees("has written to standard error", dump, "Is reported")
         visitor.open(shop.url, "alerts")

@@ -112,10 +112,15 @@ function firstRows(rows, noun, show) {
 }
 
 /**
- * Whether the command has exited with 1 in silence, which may just mean that it had nothing to do.
+ * Whether a crontab line has exited with 1 in silence, which may just mean that it had nothing to do. A job's runs do
+ * not name their failure group, so this repeats `is_minor` of model/failure_groups.py.
  * @param {JobRow} row
  */
-const isSilent = ({ status, run }) => status === "FAILED" && run?.error === "exit status 1, no output";
+const isSilent = ({ status, run, job }) =>
+  status === "FAILED" &&
+  run?.error === "exit status 1, no output" &&
+  "crontab.source" in job.labels &&
+  !/2>|&>|>&(?!\d)|\|&/.test(commandOf(job)?.command ?? "");
 
 /**
  * Says why the job's host cannot run it. As in the health report, a host whose queue is paused is no problem.
@@ -193,9 +198,9 @@ function statusCounts(statuses) {
  * Returns the status of ui/status.js to show. There, a skip is not a problem, and WAITING is a workflow's step.
  * @param {JobRow} row
  */
-const lookOf = ({ status, warning }) =>
-  ({ SKIPPED: "TICK_SKIPPED", CANCELLED: "RUN_CANCELLED", WAITING: "PENDING", SUCCEEDED: warning?.kind })[status] ??
-  status;
+const lookOf = ({ status, warning, isProblem }) =>
+  (!isProblem && warning?.kind) ||
+  ({ SKIPPED: "TICK_SKIPPED", CANCELLED: "RUN_CANCELLED", WAITING: "PENDING" }[status] ?? status);
 
 /** @param {JobRow} row */
 const detailOf = ({ detail, warning }) => visible(detail || errorLine(warning?.error ?? ""));

@@ -29,13 +29,14 @@ export function largestCauses() {
 }
 
 /**
- * Returns the table of the groups that are not minor.
+ * Returns the table of the groups that are not minor. Below it, the causes that are not among `shown` are counted.
  * @param {Api.FailureGroup[]} groups @param {Api.ListFailureGroupsResponse} response
+ * @param {Api.FailureGroup[] | null} shown the groups that the page shows, or null if a later table counts the rest
  */
-export function causeTable(groups, { totals, next_cursor }) {
-  const more = (totals?.groups ?? 0) - groups.length;
+export function causeTable(groups, { totals, next_cursor }, shown = groups) {
+  const more = shown ? (totals?.groups ?? 0) - shown.length : 0;
   const sign = next_cursor || totals?.uncounted ? "+" : "";
-  const others = groups.reduce((rest, group) => rest - group.count, totals?.count ?? 0);
+  const others = (shown ?? []).reduce((rest, group) => rest - group.count, totals?.count ?? 0);
   return [
     table(
       groups.filter(({ is_minor }) => !is_minor),
@@ -74,7 +75,7 @@ export function causeTable(groups, { totals, next_cursor }) {
         ],
       ],
     ),
-    stillCounting(totals),
+    shown && stillCounting(totals),
     more > 0 && h("p.detail", {}, link(plural(more, "rarer cause"), "failures"), ` with ${plural(others, "failure")}`),
   ];
 }

@@ -68,7 +68,7 @@ const unknown = (reason) => notice("plain", "The cluster's health is not known",
 /**
  * Lists the problems of nodes, workers and hosts, then the largest causes of failures, and then the failing jobs with
  * another cause. A flood of one error thus cannot hide that a nightly job has failed. Commands that wrote to standard
- * error, the alerts of rules, and the minor failures follow.
+ * error, the alerts of rules, the causes for which no job is failing any more, and the minor failures follow.
  * @param {Api.HealthProblem[]} problems @param {ReturnType<typeof largestCauses>} causes
  */
 function problemList(problems, { reading, groups }) {
@@ -87,7 +87,10 @@ function problemList(problems, { reading, groups }) {
   const minor = problems.filter(isMinor);
   // A minor group outlasts its problem if its lines have succeeded since.
   const outlasting = groups.filter(({ id }) => minor.every(({ failure_group }) => failure_group !== id));
-  const major = groups.filter(({ is_minor }) => !is_minor);
+  const { current = [], earlier = [] } = Object.groupBy(
+    groups.filter(({ is_minor }) => !is_minor),
+    (group) => (problems.some((one) => mayFailWith(one, group)) ? "current" : "earlier"),
+  );
   /** @param {Api.HealthProblem} problem */
   const hasShownError = ({ worker, handler }) =>
     groups.some((group) => group.handlers.includes(handler) && group.workers.some(({ name }) => name === worker));
@@ -103,15 +106,26 @@ function problemList(problems, { reading, groups }) {
     ],
     list(lines(rest.get("first"))),
     groups.length || problems.some(({ kind }) => kind === "FAILING" || kind === "DEAD_LETTERS")
-      ? loaded(reading, (response) => major.length > 0 && causeTable(groups, response))
+      ? loaded(
+          reading,
+          (response) => current.length > 0 && causeTable(current, response, earlier.length ? null : groups),
+        )
       : undefined,
-    list([
-      ...LATER_KINDS.flatMap((kind) => lines(rest.get(kind))),
-      ...minor.map(minorProblem),
-      ...minorCauses(outlasting),
-    ]),
+    list(LATER_KINDS.flatMap((kind) => lines(rest.get(kind)))),
+    earlier.length > 0 &&
+      reading.data && [h("p.detail", {}, "Earlier failures"), causeTable(earlier, reading.data, groups)],
+    list([...minor.map(minorProblem), ...minorCauses(outlasting)]),
   );
 }
+
+/**
+ * Whether the problem may be about a job that is failing with the group's cause. A handler's problem names only one of
+ * its causes, and the problem that counts the remaining jobs names none.
+ * @param {Api.HealthProblem} problem @param {Api.FailureGroup} group
+ */
+const mayFailWith = ({ kind, failure_group, handler }, { id, handlers }) =>
+  kind === "FAILING" &&
+  (!failure_group || failure_group === id || (handler !== SHELL_HANDLER && handlers.includes(handler)));
 
 /**
  * Whether the problem is that of a minor failure group. Any other problem of a failed execution names its queue.
