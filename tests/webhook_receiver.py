@@ -1,4 +1,4 @@
-"""A webhook receiver on loopback, which verifies each message with the reference library of Standard Webhooks."""
+"""A webhook receiver, which verifies each message with the reference library of Standard Webhooks."""
 
 import threading
 from collections.abc import Iterator
@@ -14,9 +14,9 @@ from raftsched.client import new_webhook_secret
 class Receiver(ThreadingHTTPServer):
     """Responds with the HTTP statuses in `statuses`, one a request, and then with `default_status`."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.origin = f"http://127.0.0.1:{self.server_port}"
+    def __init__(self, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), _Handler)
+        self.origin = f"http://{host}:{self.server_port}"
         self.url = f"{self.origin}/hooks/token-in-path"
         self.secret = new_webhook_secret()
         self.statuses: list[int] = []
@@ -56,8 +56,8 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def receiving() -> Iterator[Receiver]:
-    with Receiver() as receiver:
+def receiving(host: str = "127.0.0.1") -> Iterator[Receiver]:
+    with Receiver(host) as receiver:
         thread = threading.Thread(target=receiver.serve_forever, args=(0.05,))
         thread.start()
         try:

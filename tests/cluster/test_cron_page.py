@@ -21,6 +21,7 @@ import pytest
 from tests.cluster.namespaces import Namespaces, require_namespaces
 from tests.cluster.processes import ROOT, Process
 from tests.waiting import until
+from tests.webhook_receiver import receiving
 
 PAGE = ROOT / "docs" / "crontabs.md"
 NODES = (1, 2, 3)
@@ -47,9 +48,11 @@ class Operator:
         text = PAGE.read_text().split("\n## ")[1]
         for node in NODES:
             text = text.replace(f"10.0.0.{node}", network.addresses[node])
+        # The nodes reach this process at the bridge's address.
+        self.receiver = stack.enter_context(receiving(network.addresses[1].rpartition(".")[0] + ".254"))
+        text = text.replace("https://example.com", self.receiver.origin)
         steps = re.findall(r"```sh\n(.*?)```", text.replace("&&\n", "&&"), re.DOTALL)
-        # The step that adds a channel is left out, because these nodes allow no webhook.
-        self.start_cluster, self.add_host, _, self.move_crontab = steps
+        self.start_cluster, self.add_host, self.add_channel, self.move_crontab = steps
         (directory / "ssh").write_text(SSH)
         (directory / "ssh").chmod(0o755)
 
@@ -101,8 +104,10 @@ def test_every_command_runs_once_for_each_tick(operator: Operator) -> None:
     operator.type(operator.start_cluster)
     nodes = {}
     for node in NODES:
-        place = shlex.quote(str(directory / "production" / f"node-{node}"))
-        start = f"cd {place} && exec raftsched node --config node.toml --data data"
+        place = directory / "production" / f"node-{node}"
+        with (place / "node.toml").open("a") as settings:
+            settings.write(f'\n[alerts]\nallow_webhooks = ["{operator.receiver.origin}/hooks"]\n')
+        start = f"cd {shlex.quote(str(place))} && exec raftsched node --config node.toml --data data"
         nodes[node] = operator.start(f"node-{node}", node, start)
     until(operator.leader, "the cluster has a leader", 60, every_s=1)
     for host, (namespace, run_s) in HOSTS.items():
@@ -112,9 +117,12 @@ def test_every_command_runs_once_for_each_tick(operator: Operator) -> None:
         installed = json.loads((home / "installed").read_text())
         Path(installed["user_secrets"], f"{getpass.getuser()}.env").write_text(f"PGPASSWORD={PASSWORD}\n")
         operator.start(host, namespace, f"exec {installed['command']}")
+    (operator.receiver.secret,) = re.findall(r"whsec_\S+", operator.type(operator.add_channel))
+    operator.type("raftsched alert channel test ops")
+    assert operator.receiver.accepted
     until(lambda: time.time() % 60 < 35, "it is early in a minute", 60)
     for host in HOSTS:
-        operator.type(operator.move_crontab.replace("db1", host))
+        assert "nobody is told" not in operator.type(f"exec 2>&1\n{operator.move_crontab.replace('db1', host)}")
 
     until(lambda: all(map(operator.marks, HOSTS)), "the first tick runs", 90)
     operator.network.unplug(HOSTS["db1"][0])

@@ -44,7 +44,7 @@ COMMANDS = [
     shlex.split(arguments.removesuffix(" &"), comments=True)
     for page in PAGES
     for block in code_blocks(page, "sh")
-    for part in block.replace("\\\n", "").split(" && ")
+    for part in re.split(r" &&\s+", block.replace("\\\n", ""))
     for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|>\n]+)", part, re.MULTILINE)
 ]
 
