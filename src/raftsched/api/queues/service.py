@@ -25,7 +25,7 @@ from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.queries.backlogs import queue_figures, unfired_lanes
 from raftsched.state.queries.cluster import get_worker
 from raftsched.state.queries.demand import count_leasable, recent_slots
-from raftsched.state.queries.hosts import all_hosts, judge
+from raftsched.state.queries.hosts import absent_queues, all_hosts, judge
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queues import count_retrying, count_scheduled, list_queues, queue_history
@@ -195,10 +195,10 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         with self._core.store.read() as view:
             found = [judge(machine, namespace, name, handler) for name in names] or all_hosts(view, machine, namespace)
             response = queue_pb2.ListHostsResponse(index=view.state().applied_index)
+        absent = absent_queues(machine)
         for one in found:
-            response.hosts.add(
-                name=one.name, problem=one.problem, has_worker=one.has_worker, paused=one.paused, absent=one.absent
-            )
+            host = response.hosts.add(name=one.name, problem=one.problem, has_worker=one.has_worker, paused=one.paused)
+            host.absent = one.name in absent
         return response
 
     async def ListHandlerStats(

@@ -28,14 +28,13 @@ class Machine(Protocol):
 
 
 class Host(NamedTuple):
-    """`has_worker` counts no worker that is draining or absent. An *absent* one has lost contact during a run."""
+    """`has_worker` counts no worker that is draining or absent."""
 
     namespace: str
     name: str
     handler: str
     has_worker: bool
     paused: bool
-    absent: bool
 
     @property
     def problem(self) -> str:
@@ -48,10 +47,13 @@ class Host(NamedTuple):
 def judge(machine: Machine, namespace: str, name: str, handler: str = SHELL_HANDLER) -> Host:
     """Judges any queue as a host. It is thread-safe."""
     sessions = map(machine.sessions.get, machine.queues.worker_groups.sessions_of(name, handler, namespace))
-    workers = [row for row in sessions if row is not None]
-    has_worker = any(not (row.draining or row.grace_ms) for row in workers)
-    is_absent = any(row.grace_ms for row in workers)
-    return Host(namespace, name, handler, has_worker, name in machine.queues.pauses, is_absent)
+    has_worker = any(row is not None and not row.draining for row in sessions)
+    return Host(namespace, name, handler, has_worker, name in machine.queues.pauses)
+
+
+def absent_queues(machine: Machine) -> set[str]:
+    """Returns the queues of the workers that have lost contact during a run."""
+    return {queue for row in list(machine.sessions.values()) if row.grace_ms for queue in row.queues}
 
 
 def all_hosts(view: View, machine: Machine, namespace: str) -> list[Host]:

@@ -41,6 +41,8 @@ async def test_an_absent_worker_is_named_until_its_run_is_abandoned(harness: Har
     core.apply(Command(tick=Tick(limit=10)))
     assert [(one.kind, one.worker) for one in await problems(harness)] == [("WORKER_ABSENT", "db1")]
     assert [one.absent_since is not None async for one in client.workers(linearizable=True)] == [True]
+    hosts = await client.hosts(["default", "other"])
+    assert [(one.has_worker, one.absent) for one in hosts] == [(False, True), (False, False)]
     assert (await why(harness, job.id, "WORKER_ABSENT", "db1")).command == f"raftsched execution abandon {execution}"
 
     assert (await client.cancel_execution(execution, abandon=True)).state == "CANCELLED"
