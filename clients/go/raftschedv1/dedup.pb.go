@@ -796,7 +796,10 @@ type KeyWrite struct {
 	// Only for EXPECT.
 	Size uint32 `protobuf:"varint,9,opt,name=size,proto3" json:"size,omitempty"`
 	// Only for CLEAR. Unless it is 0, the write is ignored if the set has another generation.
-	Generation    uint64 `protobuf:"fixed64,10,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"fixed64,10,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Only for PUT. If set, the put is ignored unless the key has this version, in which case it replaces even a final
+	// value. 0 stands for a key without a value. Needs level 7.
+	IfVersion     *uint64 `protobuf:"fixed64,11,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -897,6 +900,13 @@ func (x *KeyWrite) GetSize() uint32 {
 func (x *KeyWrite) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
+	}
+	return 0
+}
+
+func (x *KeyWrite) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
 	}
 	return 0
 }
@@ -1538,7 +1548,7 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12.\n" +
 	"\x06writes\x18\x02 \x03(\v2\x16.raftsched.v1.KeyWriteR\x06writes\x12\x16\n" +
 	"\x06writer\x18\x03 \x01(\x06R\x06writer\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xcd\x02\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\x80\x03\n" +
 	"\bKeyWrite\x12/\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x17.raftsched.v1.KeyActionR\x06action\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -1552,8 +1562,11 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\n" +
 	" \x01(\x06R\n" +
-	"generationB\v\n" +
-	"\t_position\"V\n" +
+	"generation\x12\"\n" +
+	"\n" +
+	"if_version\x18\v \x01(\x06H\x01R\tifVersion\x88\x01\x01B\v\n" +
+	"\t_positionB\r\n" +
+	"\v_if_version\"V\n" +
 	"\x11WriteKeysResponse\x12+\n" +
 	"\x04sets\x18\x01 \x03(\v2\x17.raftsched.v1.SetStatusR\x04sets\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"\x87\x01\n" +

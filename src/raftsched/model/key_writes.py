@@ -25,7 +25,7 @@ _OF_SETS = frozenset({"action", "set_name", "keep", "keep_forever"})
 _OF_VALUES = _OF_SETS | {"key", "value", "is_final", "position"}
 # The fields that each action takes, and those that it needs.
 _FIELDS: dict[int, tuple[frozenset[str], tuple[str, ...]]] = {
-    KEY_ACTION_PUT: (_OF_VALUES, ("key",)),
+    KEY_ACTION_PUT: (_OF_VALUES | {"if_version"}, ("key",)),
     KEY_ACTION_DELETE: (frozenset({"action", "key"}), ("key",)),
     KEY_ACTION_JOIN: (_OF_VALUES, ("key", "set_name")),
     KEY_ACTION_LEAVE: (frozenset({"action", "key", "set_name"}), ("key", "set_name")),

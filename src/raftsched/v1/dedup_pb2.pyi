@@ -136,7 +136,7 @@ class WriteKeysRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., writes: _Optional[_Iterable[_Union[KeyWrite, _Mapping]]] = ..., writer: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class KeyWrite(_message.Message):
-    __slots__ = ("action", "key", "value", "keep", "keep_forever", "is_final", "set_name", "position", "size", "generation")
+    __slots__ = ("action", "key", "value", "keep", "keep_forever", "is_final", "set_name", "position", "size", "generation", "if_version")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -147,6 +147,7 @@ class KeyWrite(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    IF_VERSION_FIELD_NUMBER: _ClassVar[int]
     action: KeyAction
     key: str
     value: bytes
@@ -157,7 +158,8 @@ class KeyWrite(_message.Message):
     position: int
     size: int
     generation: int
-    def __init__(self, action: _Optional[_Union[KeyAction, str]] = ..., key: _Optional[str] = ..., value: _Optional[bytes] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., keep_forever: bool = ..., is_final: bool = ..., set_name: _Optional[str] = ..., position: _Optional[int] = ..., size: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
+    if_version: int
+    def __init__(self, action: _Optional[_Union[KeyAction, str]] = ..., key: _Optional[str] = ..., value: _Optional[bytes] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., keep_forever: bool = ..., is_final: bool = ..., set_name: _Optional[str] = ..., position: _Optional[int] = ..., size: _Optional[int] = ..., generation: _Optional[int] = ..., if_version: _Optional[int] = ...) -> None: ...
 
 class WriteKeysResponse(_message.Message):
     __slots__ = ("sets", "index")

@@ -47,6 +47,7 @@ COMMENTS = {
     'raftsched.v1.KeyWrite.position': 'Members without a position come last.',
     'raftsched.v1.KeyWrite.size': 'Only for EXPECT.',
     'raftsched.v1.KeyWrite.generation': 'Only for CLEAR. Unless it is 0, the write is ignored if the set has another generation.',
+    'raftsched.v1.KeyWrite.if_version': 'Only for PUT. If set, the put is ignored unless the key has this version, in which case it replaces even a final value. 0 stands for a key without a value. Needs level 7.',
     'raftsched.v1.WriteKeysResponse.sets': 'One for each write: its set as it was afterwards. It is empty for a write without a set.',
     'raftsched.v1.SetStatus.generation': 'Changes when the set is cleared, or is written again after it has expired.',
     'raftsched.v1.SetStatus.completed_by': 'Set from the moment at which the generation first has its expected size: to the member whose join completed it, or to "" if EXPECT did.',

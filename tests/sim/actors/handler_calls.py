@@ -157,7 +157,7 @@ class HandlerCalls:
         self.call("complete", request, on_put)
 
     def write_and_read(self, leased: LeasedExecution) -> None:
-        """Puts a key twice, and completes a set with it. A late copy of the first call must then change nothing."""
+        """Puts a key twice, and completes a set with it. Neither a late copy nor a stale put may then change it."""
         key, keep_ms = f"written/{leased.execution}/{leased.token}", KEEP_MS[-1]
         until_ms, of_set = self._cluster_ms() + keep_ms, {"set_name": key, "keep": {"seconds": keep_ms // 1_000}}
         put = {"action": "KEY_ACTION_PUT", "key": key, **of_set}
@@ -165,7 +165,8 @@ class HandlerCalls:
         # The executions of a lease share its token, but each is a writer of its own.
         first = dedup_pb2.WriteKeysRequest(writer=leased.execution, writes=[expect, put | {"value": b"first"}])
         last = dedup_pb2.WriteKeysRequest(writer=leased.execution, sequence=2, writes=[put | {"value": b"last"}])
-        left = [first, last, first]
+        stale = put | {"value": b"stale", "if_version": 0}
+        left = [first, last, first, dedup_pb2.WriteKeysRequest(writer=leased.execution, sequence=3, writes=[stale])]
 
         def on_written(found: CallResult) -> None:
             if found.response is None:

@@ -90,6 +90,9 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             if write.HasField("keep"):
                 validate.duration_ms(write.keep, f"writes[{at}].keep", low_ms=0, high_ms=limits.HORIZON_MS)
         await require_level(levels.KEY_VALUES, self._gate, context, "writes")
+        for at, write in enumerate(request.writes):
+            if write.HasField("if_version"):
+                levels.require(levels.CONDITIONAL_PUTS, self._gate.core.machine.level, field=f"writes[{at}].if_version")
         command = command_pb2.Command()
         (call := command.write_keys.calls.add()).CopyFrom(request)
         # Even a call that its client never repeats needs a writer, because this node may propose it twice.

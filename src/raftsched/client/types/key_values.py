@@ -23,6 +23,7 @@ class KeyWrite:
     position: int | None = None
     size: int = 0
     generation: int = 0
+    if_version: int | None = None
 
     @classmethod
     def put(
@@ -34,12 +35,16 @@ class KeyWrite:
         final: bool = False,
         join: str = "",
         position: int | None = None,
+        if_version: int | None = None,
     ) -> Self:
         """Stores a key. After a `final` put, puts are ignored until the key is deleted or expires.
 
         With `join`, the key and value also join that set, even if the put itself is ignored.
+
+        With `if_version`, the put is ignored unless the key still has that version from `Client.read_keys`, or has no
+        value if it is 0. If the version matches, the put replaces even a final value. This needs cluster level 7.
         """
-        return cls("PUT", key, join, keep, value, final, position)
+        return cls("PUT", key, join, keep, value, final, position, if_version=if_version)
 
     @classmethod
     def delete(cls, key: str) -> Self:

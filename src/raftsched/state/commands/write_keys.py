@@ -55,10 +55,11 @@ def _write_key(context: ApplyContext, place: bytes, before: DedupRow | None, wri
     writer, writers = context.writer, stamp.added_to(before.writers if before else b"")
     replaced = replaced_by_put(context, write.key, before)
     version = dedup_rows.next_version(before, context.token)
-    if write.action == KEY_ACTION_DELETE:
+    is_ignored = _is_ignored(write, replaced)
+    if write.action == KEY_ACTION_DELETE or (is_ignored and not replaced):
         row = DedupRow(context.now_ms + key_writes.TOMBSTONE_MS, key_writes.TOMBSTONE_MS, 0, 0, False)
         row = row._replace(version=version, writers=writers)
-    elif replaced and replaced.is_final:
+    elif is_ignored:
         # The put is ignored, and so must its copies be, even after a delete.
         row = dedup_rows.read(writer, [place])[place]._replace(writers=writers)
     else:
@@ -73,3 +74,9 @@ def _write_key(context: ApplyContext, place: bytes, before: DedupRow | None, wri
             context.job_metrics.key_lifetimes.add(1, len(value), keep_ms)
     dedup_rows.write(writer, place, before, row)
     return row
+
+
+def _is_ignored(put: KeyWrite, replaced: DedupRow | None) -> bool:
+    if put.HasField("if_version"):
+        return put.if_version != (replaced.value_version if replaced else 0)
+    return replaced is not None and replaced.is_final

@@ -144,6 +144,9 @@ def _decode(level: int, data: bytes) -> Command:
         renewal.is_stalled, renewal.warning = False, ""
     for note in command.keep_notes.notes if level < levels.WARNINGS else ():
         note.warning = ""
+    for call in command.write_keys.calls if level < levels.CONDITIONAL_PUTS else ():
+        for write in call.writes:
+            write.ClearField("if_version")
     if level < levels.PLACEMENT:
         _clear_placement(command)
     for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():

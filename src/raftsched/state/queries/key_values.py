@@ -29,8 +29,7 @@ def changed_keys(view: View, seen: Mapping[Name, int]) -> ChangedKeys:
     response = GetKeysResponse(index=state.applied_index)
     for (name, version), place in zip(seen.items(), places, strict=True):
         row = present.get(place)
-        # A key that no put has written has no stored version. Its completion has set its expiry.
-        if (current := (row.version or row.expiry_ms) if row else 0) == version:
+        if (current := row.value_version if row else 0) == version:
             continue
         if size_bytes >= RESPONSE_BYTES:
             response.has_more = True

@@ -94,6 +94,11 @@ class DedupRow(NamedTuple):
         claim = bool(flags & _COMPLETED), value[start:], value[_ROW.size : end], bool(flags & _IS_START)
         return cls._make((*numbers, *claim, version, writers, bool(flags & _IS_FINAL), bool(flags & _IS_APART)))
 
+    @property
+    def value_version(self) -> int:
+        """The version that readers see. A key that no put has written has only the expiry that its completion set."""
+        return (self.version or self.expiry_ms) if self.completed else 0
+
     def pack(self) -> bytes:
         flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0) | (_IS_START if self.is_start else 0)
         of_put = b""

@@ -51,6 +51,27 @@ async def test_every_kind_of_change_ends_a_wait(api: Api, sdk: Client) -> None:
     assert api.core.machine.key_watcher is None
 
 
+async def test_a_conditional_put_replaces_only_the_version_that_it_names(sdk: Client) -> None:
+    async def put(value: bytes, version: int) -> KeyValue | None:
+        await sdk.write_keys([KeyWrite.put("k", value, final=True, if_version=version)])
+        return (await sdk.read_keys(["k"])).get("k")
+
+    assert await put(b"of a missing key", 1) is None
+    first = await put(b"first", 0)
+    assert first is not None
+    assert (first.value, await put(b"late", 0)) == (b"first", first)
+    second = await put(b"second", first.version)
+    assert second is not None
+    assert (second.value, await put(b"late", first.version)) == (b"second", second)
+
+
+async def test_level_6_refuses_a_conditional_put(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=6) as api, Client([api.address]) as client:
+        with pytest.raises(NodeTooOld, match=r"writes\[0\].if_version: needs level 7"):
+            await client.write_keys([KeyWrite.put("k", b"v", if_version=0)])
+        assert await client.read_keys(["k"]) == {}
+
+
 async def test_a_set_is_completed_once_and_listed_in_order(sdk: Client) -> None:
     joins = [KeyWrite.join("s", str(at), b"v", position=1_100 - at) for at in range(1_100)]
     *_, status = await sdk.write_keys([KeyWrite.grow("s", "extra"), *joins, KeyWrite.expect("s", 1_100)])

@@ -72,11 +72,15 @@ class Model:
         self.keys = {name: key for name, key in self.keys.items() if key[2] > now_ms}
         self.sets = {name: one for name, one in self.sets.items() if one.expiry_ms > now_ms}
 
-    def apply(self, one: KeyWrite, now_ms: int) -> tuple[int, str | None]:
+    def apply(self, one: KeyWrite, now_ms: int, read: dict[str, KeyValue]) -> tuple[int, str | None]:
+        """`read` has the keys as they were before the call. Only a call's first write may have `if_version`."""
         action, keep_ms = KeyAction.Name(one.action).removeprefix("KEY_ACTION_"), one.keep.ToMilliseconds()
         if action == "DELETE":
             self.keys.pop(one.key, None)
-        if action == "PUT" and not self.keys.get(one.key, (b"", False))[1]:
+        is_stored = not self.keys.get(one.key, (b"", False))[1]
+        if one.HasField("if_version"):
+            is_stored = one.if_version == read.get(one.key, KeyValue()).version
+        if action == "PUT" and is_stored:
             self.keys[one.key] = one.value, one.is_final, now_ms + keep_ms
         if not one.set_name:
             return 0, None
@@ -114,10 +118,14 @@ def test_generated_writes_agree_with_the_model(node: Node, tmp_path: Path, seed:
     for step in range(300):
         if (choice := rng.random()) < 0.6:
             writes = [drawn(rng) for _ in range(rng.randint(1, 3))]
+            read = values(node, *"xyz")
+            if writes[0].action == KeyAction.KEY_ACTION_PUT and rng.random() < 0.5:
+                current = read.get(writes[0].key, KeyValue()).version
+                writes[0].if_version = rng.choice([0, current, current, *[version for _, version in seen][-2:]])
             recent.append(command(*writes, writer=rng.randint(1, 5), sequence=10 * step))
             found = node.want(KeysWritten, recent[-1]).sets
             statuses = [(one.member_count, one.completed_by if one.HasField("completed_by") else None) for one in found]
-            assert statuses == [model.apply(one, node.now_ms) for one in writes]
+            assert statuses == [model.apply(one, node.now_ms, read) for one in writes]
         elif choice < 0.8 and recent:
             node.want(KeysWritten, rng.choice(recent))
         elif choice < 0.87:
