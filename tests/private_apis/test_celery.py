@@ -15,6 +15,7 @@ import gevent
 import pytest
 from billiard.einfo import ExceptionInfo
 from celery import Celery, _state, beat, states
+from celery.app import trace
 from celery.apps.beat import Beat
 from celery.backends.cache import CacheBackend
 from celery.backends.redis import RedisBackend
@@ -137,6 +138,31 @@ def test_results_and_backends_cache_a_final_state(app: Celery) -> None:
     assert (result._cache, result.result) == (meta, 1)
     app.backend._cache = {"cached": meta}
     assert app.backend.get_task_meta("cached") == meta
+
+
+def test_a_wait_checks_the_parents_in_one_method(app: Celery) -> None:
+    app.backend.mark_as_failure("failed parent", KeyError())
+    with pytest.raises(KeyError):
+        app.AsyncResult("child", parent=app.AsyncResult("failed parent"))._maybe_reraise_parent_error()
+    assert "_maybe_reraise_parent_error" in app.AsyncResult.get.__code__.co_names
+
+
+def test_the_stack_shows_whose_callback_a_result_gets(app: Celery) -> None:
+    seen, result = [], app.AsyncResult("awaited")
+    app.backend.add_pending_result = lambda *_, **__: seen.append(sender_internals.callback_owner())
+    app.backend.mark_as_done(result.id, 1)
+    result.then(id)
+    app.GroupResult("group", [result])
+    result.get()
+    assert seen == ["program", "group", None]
+
+
+def test_the_automatic_start_is_recognized(app: Celery) -> None:
+    (task := app.tasks["idle"]).track_started = True
+    with mock.patch.object(app.backend, "store_result") as store:
+        trace.build_tracer(task.name, task, app=app)("started", (), {}, {})
+    stored = [sender_internals.is_automatic_start(call.args[2], call.args[1]) for call in store.call_args_list]
+    assert stored == [True, False]
 
 
 def test_applications_and_transports_are_registered(app: Celery) -> None:

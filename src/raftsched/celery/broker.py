@@ -6,7 +6,8 @@ send has to import this module, so it imports only the parts of the SDK that a s
 
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -47,18 +48,19 @@ if TYPE_CHECKING:
 
     from raftsched.celery.helper import Helper
     from raftsched.client import Client, Job, Occurrence
-    from raftsched.client.calls.key_value_calls import Writer
     from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
 
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
+# Takes a key as it was read, and returns its put and any writes that go with it, or nothing to leave the key alone.
+Decide = Callable[["KeyValue"], "Sequence[KeyWrite]"]
 
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
 _READ_TIMEOUT_S = 10.0
-# While the cluster is below level 6, one send in this time finds out whether its level has risen.
+# While the cluster's level is too low for a setting, one call in this time finds out whether the level has risen.
 _LEVEL_RECHECK_S = 10.0
 
 
@@ -82,6 +84,8 @@ class Broker:
         # Until this monotonic time, sends omit the settings of level 6. Threads share it without a lock, because a
         # wrong value costs only a second call, or one job's settings.
         self._downgrades_until_s = 0.0
+        # Likewise for the conditions of puts, which need level 7.
+        self._unconditional_until_s = 0.0
         # The highest cluster level that a node has reported.
         self._level = 0
 
@@ -154,15 +158,37 @@ class Broker:
     def get_key(self, key: str) -> bytes | None:
         return self._call(lambda client: client.get_key(key))
 
-    def write_keys(self, writes: "Sequence[KeyWrite]", writer: "Writer | None" = None) -> "list[SetStatus | None]":
+    def write_keys(self, writes: "Sequence[KeyWrite]", *, is_patient: bool = True) -> "list[SetStatus | None]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
-        return self._call(lambda client: ClientRpc(client).write_keys(writes, writer), KeyValueCalls, is_patient=True)
+        return self._call(lambda client: client.write_keys(writes), KeyValueCalls, is_patient=is_patient)
 
-    def read_keys(self, keys: Sequence[str] | Mapping[str, int], wait_s: float = 0.0) -> "dict[str, KeyValue]":
+    def read_keys(self, keys: Sequence[str], *, is_patient: bool = True) -> "dict[str, KeyValue]":
         from raftsched.client.calls.key_value_calls import KeyValueCalls
 
-        return self._call(lambda client: client.read_keys(keys, wait=wait_s), KeyValueCalls, is_patient=True)
+        return self._call(lambda client: client.read_keys(keys), KeyValueCalls, is_patient=is_patient)
+
+    def update_keys(self, decisions: Mapping[str, Decide], *, is_patient: bool = True) -> None:
+        """Reads the keys, and writes what is decided. If a key changes meanwhile, that change counts as the later one.
+
+        Below level 7, the put has no condition, and so replaces such a change.
+        """
+        from raftsched.client.types.key_values import KeyValue, KeyWrite
+
+        found = dict.fromkeys(decisions, KeyValue(None, 0, False)) | self.read_keys([*decisions], is_patient=is_patient)
+        writes = [write for key, decide in decisions.items() for write in decide(found[key])]
+        if writes and time.monotonic() >= self._unconditional_until_s:
+            conditional = [
+                replace(one, if_version=found[one.key].version) if one.key in found else one for one in writes
+            ]
+            try:
+                self.write_keys(conditional, is_patient=is_patient)
+            except NodeTooOld:
+                self._unconditional_until_s = time.monotonic() + _LEVEL_RECHECK_S
+            else:
+                return
+        finals = [KeyWrite.delete(one.key) for one in writes if one.key in found and found[one.key].final]
+        self.write_keys([*finals, *writes], is_patient=is_patient)
 
     def wait_for_keys(self, versions: Mapping[str, int], wait_s: float, timeout_s: float) -> "dict[str, KeyValue]":
         """Returns the keys that have changed, or raises BrokerUnavailable within `timeout_s` after the wait.

@@ -22,7 +22,6 @@ from celery.utils.imports import load_extension_class_names, symbol_by_name
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
-from raftsched.celery.results import fences
 from raftsched.celery.results.backend import Backend
 from raftsched.client.messages.failure_reports import (
     LAST_ATTEMPT_CLASS,
@@ -292,7 +291,7 @@ class Watch:
     `on_end` is called after Celery's own callback, on the pool's thread, and possibly more than once.
     """
 
-    _WRAPPED = ("execute_using_pool", "on_success", "on_failure", "on_timeout", "reject", "terminate")
+    _WRAPPED = ("execute_using_pool", "on_success", "on_failure", "on_timeout", "reject")
 
     def __init__(self, request: Request, on_end: Callable[[Outcome], None]) -> None:
         self._request = request
@@ -337,17 +336,12 @@ class Watch:
 
     def _on_timeout(self, original: Callable[..., Any], soft: bool, timeout: float) -> Any:
         try:
-            with fences.killing(self._request.id, None if soft else self._request.worker_pid):
-                return original(soft, timeout)
+            return original(soft, timeout)
         except OperationalError as error:
             return self._leave_to_next_lease(error)
         finally:
             if not soft:
                 self._on_end(self._outcome_of(TimeLimitExceeded(timeout), None))
-
-    def _terminate(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        with fences.killing(self._request.id, self._request.worker_pid):
-            return original(*args, **kwargs)
 
     def _on_failure(self, original: Callable[..., Any], info: ExceptionInfo, *args: Any, **kwargs: Any) -> Any:
         # The prefork pool's pickling removes this wrapper. A Retry has an `exc` too, which is its cause.

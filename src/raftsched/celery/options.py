@@ -41,6 +41,15 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
 }
 # The options that concern the result backend.
 _BACKEND_OPTIONS = ("namespace", "token", "send_timeout")
+# Of Redis's options for its backend, Celery applies the first itself, and a chord's results are always in order.
+_HONOURED_REDIS_OPTIONS = ("global_keyprefix", "result_chord_ordered")
+# Celery's settings `redis_*`, which describe a connection to Redis, and those of their defaults that are not empty.
+_REDIS_SETTINGS = (
+    *("host", "port", "db", "username", "password", "client_name", "max_connections", "retry_on_timeout"),
+    *("socket_timeout", "socket_connect_timeout", "socket_keepalive"),
+    *("backend_use_ssl", "backend_health_check_interval", "backend_credential_provider"),
+)
+_REDIS_DEFAULTS = {"socket_timeout": 120.0}
 # kombu reads these itself, when it connects.
 _KOMBU_OPTIONS = ("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout")
 # These tune connections or redelivery on other brokers. They are not taken for misspellings, and the URL may have them.
@@ -163,6 +172,19 @@ def read_backend_options(url: str, transport_options: Mapping[str, Any], of_brok
     has_addresses = url.strip().partition("://")[2].partition("?")[0].strip("/")
     changes = {name: getattr(own, name) for name in _BACKEND_OPTIONS if name in named}
     return replace(of_broker, addresses=own.addresses if has_addresses else of_broker.addresses, **changes)
+
+
+def warn_of_redis_settings(conf: Mapping[str, Any]) -> None:
+    """Names the settings that had an effect on Redis's result backend, and have none on this one."""
+    names = [
+        f"redis_{one}" for one in _REDIS_SETTINGS if (conf.get(f"redis_{one}") or None) != _REDIS_DEFAULTS.get(one)
+    ]
+    options = {*(conf["result_backend_transport_options"] or ())} - {*_BACKEND_OPTIONS, *_HONOURED_REDIS_OPTIONS}
+    names += sorted(f"result_backend_transport_options[{option!r}]" for option in options)
+    if names:
+        logger.warning(
+            "the result backend ignores %s; its options are %s", ", ".join(names), ", ".join(_BACKEND_OPTIONS)
+        )
 
 
 def kombu_options(url: str) -> dict[str, object]:

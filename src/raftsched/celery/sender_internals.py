@@ -3,9 +3,10 @@
 import inspect
 import sys
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
-from celery import Celery, _state
+from celery import Celery, _state, states
+from celery.result import barrier
 
 # The local variable that holds a celery.beat.Service, by the module and name of a function, and whether it has started.
 _BEAT_FRAMES = {("celery.beat", "start"): ("self", True), ("celery.apps.beat", "start_scheduler"): ("service", False)}
@@ -48,6 +49,19 @@ def is_unconfirmed_revoke() -> bool:
     while frame is not None and frame.f_code.co_name != "handle_call":
         frame = frame.f_back
     return frame is None
+
+
+def callback_owner() -> Literal["program", "group"] | None:
+    """Says for whose callback a backend's `add_pending_result` was called. `AsyncResult.get` calls it for none."""
+    frame = sys._getframe(2)
+    if (frame.f_code.co_name, frame.f_globals.get("__name__")) == ("get", "celery.result"):
+        return None
+    return "group" if isinstance(frame.f_locals.get("callback"), barrier) else "program"
+
+
+def is_automatic_start(state: str, result: object) -> bool:
+    """Whether Celery stores this state for `task_track_started`."""
+    return state == states.STARTED and isinstance(result, dict) and result.keys() == {"pid", "hostname"}
 
 
 def before_beat_starts(service: Any, receiver: Callable[[Any], None]) -> None:

@@ -99,7 +99,7 @@ def test_an_earlier_cluster_is_refused() -> None:
 
 
 def test_any_expiry_and_any_name_is_valid() -> None:
-    assert [keep_of(one) for one in (None, 0, 1e12, 0.1, 60)] == [*[float("inf")] * 3, 1, 60]
+    assert [keep_of(one) for one in (None, 0, "0", 1e12, 0.1, "60")] == [*[float("inf")] * 4, 1, 60]
     names = [name_of(one) for one in ("a", "a" * 300, "a" * 301, "\n", "ü", b"\xff")]
     assert len({*names}) == len(names)
     assert all(len(name) <= 200 and name.isascii() for name in names)

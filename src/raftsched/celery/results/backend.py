@@ -1,27 +1,28 @@
 """Celery's result backend. A task's state is one key, and a task without one is PENDING."""
 
 import logging
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from celery import Celery, current_task, signals, states
+from celery import Celery, current_task, exceptions, signals, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import TaskRevokedError, WorkerShutdown
 from celery.result import ResultSet
 
 from raftsched.celery import sender_internals
 from raftsched.celery.broker import is_in_task
-from raftsched.celery.results import fences, store, waiting
+from raftsched.celery.results import deferred, read_ahead, store, waiting
+from raftsched.celery.results.callbacks import Callbacks
 from raftsched.celery.results.chords import Chords
+from raftsched.celery.results.progress import Progress
 from raftsched.celery.results.store import BackendUnavailable, Store, keep_of, name_of
 from raftsched.client.errors import RaftschedError
-from raftsched.client.types.key_values import KeyWrite
-
-if TYPE_CHECKING:
-    from raftsched.celery.results.deferred import DeferredWrites
+from raftsched.client.types.key_values import KeyValue, KeyWrite
 
 logger = logging.getLogger(__name__)
 
@@ -33,10 +34,8 @@ _NOT_STARTED = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
 
 # Set while Celery ends a task: the requests that have joined their chords together with their results.
 _joined: ContextVar[list[Any] | None] = ContextVar("joined", default=None)
-# The key of the running task, once it has deferred a write.
-_deferred_key: ContextVar[str | None] = ContextVar("deferred_key", default=None)
-# Set while Celery looks for a failure among a result's parents: their states, which were read together.
-_parents: ContextVar[Mapping[str, Meta] | None] = ContextVar("parents", default=None)
+# Set once the running task has reported a state.
+_progress: ContextVar[Progress | None] = ContextVar("progress", default=None)
 
 
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
@@ -51,6 +50,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self.thread_safe = True
         failure_expires = app.conf.get("result_failure_expires")
         self.failure_expires = self.expires if failure_expires is None else self.prepare_expires(failure_expires)
+        self._callbacks = Callbacks(self.fetch)
+        read_ahead.install()
 
     def __reduce__(self, args: Sequence[object] = (), kwargs: Mapping[str, object] | None = None) -> Any:
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url, "expires": self.expires})
@@ -64,9 +65,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         return Chords(self, self.store)
 
     @property
-    def _deferred(self) -> "DeferredWrites":
-        from raftsched.celery.results import deferred
-
+    def _deferred(self) -> deferred.DeferredWrites:
         return deferred.writes_for(self.store.broker)
 
     def as_uri(self, include_password: bool = False) -> str:  # noqa: ARG002
@@ -78,12 +77,11 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     # --- keys ---
 
     def get(self, key: bytes | str) -> bytes | None:
-        return self.mget([key])[0]
+        _flush_progress([name := name_of(key)])
+        return self._value_of(name, read_ahead.read(self, name))
 
     def mget(self, keys: Iterable[bytes | str]) -> list[bytes | None]:
-        names = [*map(name_of, keys)]
-        if (own := _deferred_key.get()) is not None and own in names:
-            self._deferred.flush(own)
+        _flush_progress(names := [*map(name_of, keys)])
         found = self.store.read(names)
         return [self._value_of(name, found.get(name)) for name in names]
 
@@ -94,8 +92,33 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 break
         return value
 
-    def set(self, key: bytes | str, value: bytes | str) -> None:
-        self.store.write([self._put(name_of(key), value, keep_of(self.expires))])
+    def set(
+        self, key: bytes | str, value: bytes | str, expires: float | timedelta | None = None, **policy: Any
+    ) -> None:
+        """Replaces any value, even a success."""
+        if policy:
+            logger.warning("the result backend ignores %s in `set`; its option send_timeout applies", ", ".join(policy))
+        self._deferred.discard(name := name_of(key))
+        put = self._put(name, value, keep_of(self.expires if expires is None else self.prepare_expires(expires)))
+        before = self.store.read([name]).get(name)
+        self.store.write([KeyWrite.delete(name), put, *(store.part_deletes(before) if before != put.value else ())])
+
+    def expire(self, key: bytes | str, value: float | timedelta) -> bool:
+        """Keeps a key for `value` seconds from now, and deletes it for 0 or less. Returns whether it had a value."""
+        _flush_progress([name := name_of(key)])
+        seconds, existed = float(self.prepare_expires(value)), False
+
+        def renew(found: KeyValue) -> list[KeyWrite]:
+            nonlocal existed
+            existed = (unpacked := self.store.unpack(found.value)) is not None
+            if unpacked is None or seconds <= 0:
+                return []
+            return [self._put(name, unpacked, keep_of(seconds), is_final=found.final)]
+
+        self.store.update(name, renew)
+        if seconds <= 0:
+            self.delete(key)
+        return existed
 
     def delete(self, key: bytes | str) -> None:
         self._deferred.discard(name := name_of(key))
@@ -116,13 +139,15 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         key, value = self._key_of(task_id), self._encode_meta(task_id, result, state, traceback, request)
         keep_s = keep_of(self.failure_expires if state == states.FAILURE else self.expires)
         is_progress = state not in states.READY_STATES and state != states.RETRY
-        if is_progress and is_in_task() and current_task.request.id == task_id:
-            self._store_progress(self._put(key, value, keep_s))
-            return result
+        if is_in_task() and current_task.request.id == task_id:
+            if is_progress:
+                progress, put = self._progress_of(key), self._put(key, value, keep_s)
+                (progress.start if sender_internals.is_automatic_start(state, result) else progress.report)(put)
+                return result
+            # A task may report more states after an outcome that it has stored itself.
+            _progress.set(None)
         self._deferred.discard(key, waits=state != states.SUCCESS)
         put, joined = self._put(key, value, keep_s, is_final=state == states.SUCCESS), _joined.get()
-        if fence := fences.fence_for(task_id):
-            self.store.write([put], fence)
         if joined is not None and state in states.READY_STATES and _is_member(request) and request.id == task_id:
             self._chords.join(request, state, result, put)
             joined.append(request)
@@ -130,19 +155,16 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             self.store.write([put, *(self.store.replaced_parts(put) if is_progress else ())])
         return result
 
-    def _store_progress(self, put: KeyWrite) -> None:
-        """Only the thread writes a running task's progress, so the fence of a kill (fences.py) stops all of it."""
-        _deferred_key.set(put.key)
-        is_large = store.inline_value(put.value) is None
-        if is_large:
-            self._deferred.discard(put.key)
-        deletes = self.store.replaced_parts(put)
-        self._deferred.put(put)
-        if is_large:
-            # The next large state has to find this one, to delete its parts.
-            self._deferred.flush(put.key)
-        if deletes:
-            self.store.write(deletes)
+    def _progress_of(self, key: str) -> Progress:
+        if (progress := _progress.get()) is None or progress.key != key:
+            _progress.set(progress := Progress(self.store.broker, key, self._status_of))
+        return progress
+
+    def _status_of(self, stored: bytes | None) -> str | None:
+        """Returns None for a large state, whose parts it does not read."""
+        if stored is None:
+            return str(states.PENDING)
+        return str(self.decode(value)["status"]) if (value := store.inline_value(stored)) else None
 
     def _encode_meta(self, task_id: str, result: Any, state: str, traceback: str | None, request: Any) -> Any:
         meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
@@ -150,15 +172,14 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def on_task_call(self, _producer: object, task_id: str) -> dict[str, object]:
         """A retry or a replacement has the running task's id, and its states must follow that task's progress."""
-        if (own := _deferred_key.get()) is not None and own == self._key_of(task_id):
-            self._deferred.flush(own)
+        _flush_progress([self._key_of(task_id)])
         return {}
 
     def process_cleanup(self) -> None:
         """Celery calls this after each task. One that has stored no outcome ends once its progress is stored."""
-        if (own := _deferred_key.get()) is not None:
-            _deferred_key.set(None)
-            self._deferred.flush(own)
+        if (progress := _progress.get()) is not None:
+            _progress.set(None)
+            progress.flush()
 
     def mark_as_done(self, *args: Any, **kwargs: Any) -> Any:
         with _ending():
@@ -175,21 +196,16 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def mark_as_revoked(self, task_id: str, reason: str = "", *args: Any, **kwargs: Any) -> Any:
         if sender_internals.is_unconfirmed_revoke():
-            return self._deferred.update(self._key_of(task_id), partial(self._revoking_write, task_id, reason))
+            return self._deferred.put_if_absent(self._key_of(task_id), partial(self._revoking_write, task_id, reason))
         with _ending():
             return super().mark_as_revoked(task_id, reason, *args, **kwargs)
 
-    def _revoking_write(self, task_id: str, reason: str, stored: bytes | None) -> KeyWrite | None:
-        if stored is not None:
-            value = store.inline_value(stored)
-            if value is None or self.decode(value)["status"] not in _NOT_STARTED:
-                return None
+    def _revoking_write(self, task_id: str, reason: str, found: KeyValue) -> list[KeyWrite]:
+        if self._status_of(found.value) not in _NOT_STARTED:
+            return []
         error = self.encode_result(TaskRevokedError(reason), states.REVOKED)
         meta = self._encode_meta(task_id, error, states.REVOKED, None, None)
-        return self._put(self._key_of(task_id), meta, keep_of(self.expires))
-
-    def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
-        return (_parents.get() or {}).get(task_id) or super().get_task_meta(task_id, cache)
+        return [self._put(self._key_of(task_id), meta, keep_of(self.expires))]
 
     # --- waiting ---
 
@@ -228,42 +244,53 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         ((_, meta),) = self.get_many([task_id], timeout, **options)
         return meta
 
-    def wait_for_pending(
-        self, result: Any, callback: Any = None, propagate: bool = True, on_interval: Any = None, **options: Any
-    ) -> Any:
-        on_tick = on_interval and partial(self._check_parents, result, on_interval)
-        meta = self.wait_for(result.id, on_interval=on_tick, **options)
-        if on_tick and meta["status"] != states.SUCCESS:
+    def wait_for_pending(self, result: Any, callback: Any = None, propagate: bool = True, **options: Any) -> Any:
+        """As on Redis, `on_message` also gets the states of the result's parents, such as a chord's members."""
+        self._ensure_not_eager()
+        parents = read_ahead.leaves(result._parents() if options.get("on_message") else ())
+        ids = [one.id for one in parents if one._cache is None and one.backend is self][: waiting.POLLED_KEYS - 1]
+        meta = next(meta for task_id, meta in self._wait([*ids, result.id], **options) if task_id == result.id)
+        if (on_interval := options.get("on_interval")) and meta["status"] != states.SUCCESS:
             # As on Redis, the error of a parent precedes the ChordError that it has caused.
-            on_tick()
-        result._maybe_set_cache(meta)
-        return result.maybe_throw(propagate=propagate, callback=callback)
-
-    def _check_parents(self, result: Any, on_interval: Callable[[], object]) -> None:
-        """Celery's `on_interval` reads each unfinished parent, and a chord has its whole header as a parent."""
-        ids = [one.id for one in _leaves(result._parents()) if one._cache is None and one.backend is self]
-        values = zip(ids, self.mget(map(self.get_key_for_task, ids)), strict=True)
-        pending = {"status": states.PENDING, "result": None}
-        token = _parents.set({task_id: self.decode_result(value) if value else pending for task_id, value in values})
-        try:
             on_interval()
-        finally:
-            _parents.reset(token)
+        result._maybe_set_cache(meta)
+        self._callbacks.call_ready()
+        return result.maybe_throw(propagate=propagate, callback=callback)
 
     def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
         self._ensure_not_eager()
-        unfinished: dict[str, list[Any]] = {}
+        unfinished = []
         for one in result.results:
             if isinstance(one, ResultSet):
                 yield one.id, one.results
             elif one._cache:
                 yield one.id, one._cache
             else:
-                unfinished.setdefault(one.id, []).append(one)
-        for task_id, meta in self.get_many(unfinished, **options):
-            for one in unfinished[task_id]:
-                one._maybe_set_cache(meta)
-            yield task_id, meta
+                unfinished.append(one)
+        yield from _fulfilling(unfinished, partial(self._wait, **options))
+        self._callbacks.call_ready()
+
+    def _wait(self, task_ids: Iterable[str], on_interval: Any = None, **options: Any) -> Iterator[tuple[str, Meta]]:
+        def on_tick() -> None:
+            self._callbacks.call_ready()
+            if on_interval:
+                on_interval()
+
+        return self.get_many(task_ids, on_interval=on_tick, **options)
+
+    def fetch(self, results: Sequence[Any], wait_s: float) -> None:
+        """Fulfills those of the results that are ready within `wait_s`. The others stay for the next call."""
+        with suppress(exceptions.TimeoutError):
+            deque(_fulfilling(results, partial(self.get_many, timeout=wait_s)), maxlen=0)
+
+    def add_pending_result(self, result: Any, weak: bool = False, start_drainer: bool = True) -> Any:  # noqa: ARG002
+        if owner := sender_internals.callback_owner():
+            self._callbacks.add(result, is_weak=weak, is_for_group=owner == "group")
+        return result
+
+    def remove_pending_result(self, result: Any) -> Any:
+        self._callbacks.remove(result)
+        return result
 
     # --- chords ---
 
@@ -274,7 +301,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self._chords.expect(group_id, chord_size)
 
     def add_to_chord(self, group_id: str, result: Any) -> None:
-        for one in _leaves([result]):
+        for one in read_ahead.leaves([result]):
             self._chords.grow(group_id, one.id)
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_options: object) -> None:
@@ -295,9 +322,23 @@ def _is_member(request: Any) -> bool:
     return all(getattr(request, name, None) for name in ("chord", "group", "id"))
 
 
-def _leaves(results: Iterable[Any]) -> Iterator[Any]:
-    for result in results:
-        yield from _leaves(result.results) if isinstance(result, ResultSet) else [result]
+def _flush_progress(names: Collection[str]) -> None:
+    """Waits for the running task's deferred state, if its key is among these."""
+    if (progress := _progress.get()) is not None and progress.key in names:
+        progress.flush()
+
+
+def _fulfilling(
+    results: Iterable[Any], wait: Callable[[Iterable[str]], Iterator[tuple[str, Meta]]]
+) -> Iterator[tuple[str, Meta]]:
+    """Yields each task once it is ready, after giving its state to its results, which call their callbacks."""
+    by_id: dict[str, list[Any]] = {}
+    for one in results:
+        by_id.setdefault(one.id, []).append(one)
+    for task_id, meta in wait(by_id):
+        for one in by_id[task_id]:
+            one._maybe_set_cache(meta)
+        yield task_id, meta
 
 
 def check_cluster(app: Celery) -> None:

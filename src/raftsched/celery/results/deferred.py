@@ -11,13 +11,10 @@ import threading
 import time
 from collections.abc import Callable
 from itertools import islice
-from typing import NamedTuple
 
-from raftsched.celery.broker import TASK_PATIENCE_S, Broker, BrokerUnavailable
-from raftsched.celery.results import fences
+from raftsched.celery.broker import TASK_PATIENCE_S, Broker, BrokerUnavailable, Decide
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.client.transport import greenlets
-from raftsched.client.types.key_values import KeyWrite
 from raftsched.model import limits
 
 logger = logging.getLogger(__name__)
@@ -29,12 +26,6 @@ _POLL_S = 0.001
 _EXIT_TIMEOUT_S = 5.0
 
 
-class _Entry(NamedTuple):
-    # Takes the key's stored value, if `reads` is set and there is one. Returns None to leave the key alone.
-    decide: Callable[[bytes | None], KeyWrite | None]
-    reads: bool
-
-
 class DeferredWrites:
     """One process's unwritten states for one cluster. Any thread may use it.
 
@@ -44,26 +35,27 @@ class DeferredWrites:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = Broker(broker.url, broker.options)
-        self._writer = fences.progress_writer()
+        # Set by whoever fails to reach the cluster, and cleared when the thread has nothing left that failed.
+        self.has_outage = False
         # Guards the three fields below. Nothing waits while it holds this lock.
         self._lock = greenlets.native_lock()
-        self._waiting: dict[str, _Entry] = {}
+        self._waiting: dict[str, Decide] = {}
         # The entries of the thread's current call.
-        self._sending: dict[str, _Entry] = {}
+        self._sending: dict[str, Decide] = {}
         self._has_thread = False
         # Unlocked while the thread has work that it has not seen yet.
         self._wake = greenlets.native_lock()
 
-    def put(self, write: KeyWrite) -> None:
+    def put(self, key: str, decide: Decide) -> None:
         """Replaces the key's unwritten state."""
         with self._lock:
-            self._waiting[write.key] = _Entry(lambda _: write, reads=False)
+            self._waiting[key] = decide
             self._notify()
 
-    def update(self, key: str, decide: Callable[[bytes | None], KeyWrite | None]) -> None:
-        """Lets `decide` choose a write once the thread has read the key, unless the key has an unwritten state."""
+    def put_if_absent(self, key: str, decide: Decide) -> None:
+        """Does nothing if the key has an unwritten state."""
         with self._lock:
-            self._waiting.setdefault(key, _Entry(decide, reads=True))
+            self._waiting.setdefault(key, decide)
             self._notify()
 
     def discard(self, key: str, *, waits: bool = True) -> None:
@@ -92,9 +84,10 @@ class DeferredWrites:
 
     def _run(self) -> None:
         while self._wake.acquire():
-            while self._waiting:
+            while self._waiting or self.has_outage:
                 time.sleep(_DELAY_S)
-                if not self._send_batch():
+                self.has_outage = not self._send_batch()
+                if self.has_outage:
                     time.sleep(_RETRY_PAUSE_S)
 
     def _send_batch(self) -> bool:
@@ -102,9 +95,7 @@ class DeferredWrites:
         with self._lock:
             batch = self._sending = dict(islice(self._waiting.items(), limits.DEDUP_BULK_MAX_REQUESTS))
         try:
-            found = self._broker.read_keys([key for key, entry in batch.items() if entry.reads])
-            writes = (entry.decide(found[key].value if key in found else None) for key, entry in batch.items())
-            self._broker.write_keys([write for write in writes if write is not None], self._writer)
+            self._broker.update_keys(batch)
         except (BrokerUnavailable, DisksNearlyFull):
             return False
         except Exception:

@@ -12,9 +12,8 @@ from celery import Celery
 from kombu.exceptions import OperationalError
 
 from raftsched.celery import large_values, refusals
-from raftsched.celery.broker import BrokerUnavailable, broker_for
-from raftsched.celery.options import SCHEME, read_backend_options, read_options
-from raftsched.client.calls.key_value_calls import Writer
+from raftsched.celery.broker import BrokerUnavailable, Decide, broker_for
+from raftsched.celery.options import SCHEME, read_backend_options, read_options, warn_of_redis_settings
 from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
 from raftsched.model import limits
 
@@ -41,14 +40,19 @@ class Store:
         url = url or (f"{SCHEME}://" if broker_options is None else broker_url)
         options = read_backend_options(url, conf.result_backend_transport_options or {}, broker_options)
         self.broker = broker_for(url, options)
+        warn_of_redis_settings(conf)
 
     def check_level(self) -> None:
         with _as_backend_errors():
             refusals.check_backend_level(self.broker.cluster_level())
 
-    def write(self, writes: Sequence[KeyWrite], writer: Writer | None = None) -> list[SetStatus | None]:
+    def write(self, writes: Sequence[KeyWrite]) -> list[SetStatus | None]:
         with _as_backend_errors():
-            return self.broker.write_keys(writes, writer)
+            return self.broker.write_keys(writes)
+
+    def update(self, key: str, decide: Decide) -> None:
+        with _as_backend_errors():
+            self.broker.update_keys({key: decide})
 
     def read(self, keys: Sequence[str]) -> dict[str, bytes]:
         """Returns the stored form of each key that has a value."""
@@ -109,11 +113,12 @@ def name_of(name: bytes | str) -> str:
     return text if is_valid else f"celery/result-digest/{hashlib.sha256(raw).hexdigest()}"
 
 
-def keep_of(expires_s: float | None) -> float:
-    """Translates one of Celery's expiry settings, in which None and 0 mean never."""
-    if not expires_s or float(expires_s) * 1000 > limits.HORIZON_MS:
+def keep_of(expires_s: float | str | None) -> float:
+    """Translates one of Celery's expiry settings, which may be text, and in which None and 0 mean never."""
+    seconds = float(expires_s or 0)
+    if not seconds or seconds * 1000 > limits.HORIZON_MS:
         return math.inf
-    return max(float(expires_s), limits.DEDUP_KEEP_MIN_MS / 1000)
+    return max(seconds, limits.DEDUP_KEEP_MIN_MS / 1000)
 
 
 def _bytes(value: bytes | str) -> bytes:

@@ -15,7 +15,7 @@ from raftsched.client.transport.blocking import now_s
 logger = logging.getLogger(__name__)
 
 # One long poll covers the first keys. The others are read at each tick.
-_POLLED_KEYS = 1_000
+POLLED_KEYS = 1_000
 # The time between two calls of `on_interval`, as on Redis. It is longer for a very large group.
 _TICK_S = 1.0
 _TICK_PER_KEY_S = 0.000_2
@@ -39,10 +39,10 @@ def changes(
     while versions:
         began_s, outage = now_s(), None
         is_last, is_tick = began_s >= deadline_s, began_s >= tick_s
-        if is_first or is_last or (is_tick and len(versions) > _POLLED_KEYS):
+        if is_first or is_last or (is_tick and len(versions) > POLLED_KEYS):
             asked, until_s = dict(versions), began_s
         else:
-            asked = dict(islice(versions.items(), _POLLED_KEYS))
+            asked = dict(islice(versions.items(), POLLED_KEYS))
             needs_tick = on_tick is not None or len(asked) < len(versions)
             until_s = min(deadline_s, tick_s if needs_tick else began_s + _LONGEST_WAIT_S)
         try:
@@ -61,11 +61,11 @@ def changes(
             return
         if is_last or (outage is not None and now_s() >= deadline_s):
             raise exceptions.TimeoutError("The operation timed out.") from outage
-        if is_tick or (len(versions) <= _POLLED_KEYS and now_s() >= tick_s):
+        if is_tick or (len(versions) <= POLLED_KEYS and now_s() >= tick_s):
             if on_tick is not None:
                 with contextlib.suppress(BackendUnavailable):
                     on_tick()
             tick_s = now_s() + max(_TICK_S, _TICK_PER_KEY_S * len(versions))
         is_first = False
-        pause_s = _RETRY_PAUSE_S if outage else _PAUSE_PER_KEY_S * min(len(versions), _POLLED_KEYS)
+        pause_s = _RETRY_PAUSE_S if outage else _PAUSE_PER_KEY_S * min(len(versions), POLLED_KEYS)
         time.sleep(max(min(pause_s, deadline_s - now_s()), 0.0))

@@ -4,7 +4,7 @@ import math
 import os
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 
@@ -25,7 +25,7 @@ _AFTER_ERROR_S = 0.25
 
 
 @dataclass(slots=True)
-class Writer:
+class _Writer:
     """Identifies a series of calls; see `WriteKeysRequest.writer`. Invariant: only one call uses it at a time."""
 
     id: int
@@ -34,18 +34,18 @@ class Writer:
 
 
 # The writers that no call uses. Threads need no lock, since each step is one operation on the deque.
-_idle_writers = deque[Writer]()
+_idle_writers = deque[_Writer]()
 
 
 @contextmanager
-def _own_writer() -> Iterator[Writer]:
+def _own_writer() -> Iterator[_Writer]:
     try:
         writer = _idle_writers.pop()
     except IndexError:
         writer = None
     # A forked process must not continue the series of its parent.
     if writer is None or writer.process != os.getpid():
-        writer = Writer(int.from_bytes(os.urandom(8)) or 1, os.getpid())
+        writer = _Writer(int.from_bytes(os.urandom(8)) or 1, os.getpid())
     try:
         yield writer
     finally:
@@ -62,13 +62,10 @@ class KeyValueCalls(ClientPart):
         never undo a later write. It needs the role editor. Raises DisksNearlyFull once results have to wait too, and
         InvalidField for the key of a step or for one that `Context.claim_start` has recorded.
         """
-        return await self._write_keys(writes, None)
-
-    async def _write_keys(self, writes: Sequence[KeyWrite], chosen: Writer | None) -> list[SetStatus | None]:
         require(writes, Sequence, "writes")
         left = deque(Pending(_write_message(write, f"writes[{at}]")) for at, write in enumerate(writes))
         sets: list[SetStatus | None] = []
-        with _own_writer() if chosen is None else nullcontext(chosen) as writer:
+        with _own_writer() as writer:
             while part := [one.request for one in Bulk.take(left, BULK_KEYS)]:
                 request = dedup_pb2.WriteKeysRequest(
                     namespace=self.namespace, writes=part, writer=writer.id, sequence=writer.next_sequence
@@ -170,6 +167,7 @@ def _write_message(write: KeyWrite, path: str) -> dedup_pb2.KeyWrite:
             position=write.position,
             size=write.size,
             generation=write.generation,
+            if_version=write.if_version,
         )
         if write.keep == math.inf:
             message.keep_forever = True

@@ -1,6 +1,6 @@
 """`ClientRpc`, through which code outside Client sends protobuf requests. It must stay cheap to import."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from raftsched.client.calls.coalescing import Sent
@@ -11,8 +11,6 @@ from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
     from raftsched.client.calls.key_calls import KeyCalls
-    from raftsched.client.calls.key_value_calls import KeyValueCalls, Writer
-    from raftsched.client.types.key_values import KeyWrite, SetStatus
     from raftsched.client.types.values import KeyClaim
     from raftsched.v1 import child_pb2, dedup_pb2
 
@@ -80,12 +78,6 @@ class ClientRpc(Generic[Part_co]):
     async def claim(self: "ClientRpc[KeyCalls]", request: "dedup_pb2.ClaimRequest") -> "KeyClaim":
         """Works like `Client.claim_key`, for a request with fields that only a worker sets."""
         return await self._client._claim(request)
-
-    async def write_keys(
-        self: "ClientRpc[KeyValueCalls]", writes: "Sequence[KeyWrite]", writer: "Writer | None"
-    ) -> "list[SetStatus | None]":
-        """Works like `Client.write_keys`. With a `writer`, the call continues that writer's series."""
-        return await self._client._write_keys(writes, writer)
 
     def _has_seen(self, index: int) -> None:
         self._client._index = max(self._client._index, index)

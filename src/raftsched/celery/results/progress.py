@@ -1,0 +1,96 @@
+"""Stores the states that a running task reports about itself.
+
+Each write reads the key first, and is conditional on the version that it has read (`Broker.update_keys`). A state is
+stored before `report` returns, and then replaces whatever was there, except the outcome that the worker has stored for
+killing the task. In a tight loop or an outage, a state is deferred instead, and then replaces only the task's own.
+"""
+
+import logging
+import time
+from collections.abc import Callable
+from functools import partial
+
+from celery import states
+
+from raftsched.celery.broker import Broker, BrokerUnavailable
+from raftsched.celery.results import deferred, store
+from raftsched.client.errors import DisksNearlyFull
+from raftsched.client.types.key_values import KeyValue, KeyWrite
+
+logger = logging.getLogger(__name__)
+
+# A task may fall this far behind by waiting for its writes. So each state of a short burst is stored.
+_MOST_BEHIND_S = 0.5
+# A task that reports less often than this never counts as a tight loop, however slow its first write was.
+_LONGEST_WRITE_S = 0.1
+
+
+class Progress:
+    """One run of a task. Only the task calls it. The thread of deferred.py also runs `_decide`, but never at once."""
+
+    def __init__(self, broker: Broker, key: str, status_of: Callable[[bytes | None], str | None]) -> None:
+        self.key = key
+        self._broker, self._deferred, self._status_of = broker, deferred.writes_for(broker), status_of
+        # The stored values that precede the run's next state: its last write, and the value that this was to replace.
+        # Any other value was written elsewhere, and later. It is empty until the run has read the key.
+        self._earlier: tuple[bytes | None, ...] = ()
+        # The duration of the quickest write, and the monotonic time at which `report` last returned.
+        self._write_s = _LONGEST_WRITE_S
+        self._returned_s = time.monotonic()
+        # By how much the writes have taken longer than the task's own work between them.
+        self._behind_s = 0.0
+
+    def start(self, put: KeyWrite) -> None:
+        """Defers the STARTED of `task_track_started`, so that it costs the task a read but no commit."""
+        if not self._deferred.has_outage:
+            self._call(self._read)
+        self._defer(put)
+
+    def report(self, put: KeyWrite) -> None:
+        began_s = time.monotonic()
+        self._behind_s = min(max(self._behind_s + self._write_s - (began_s - self._returned_s), 0.0), _MOST_BEHIND_S)
+        # Nothing would delete the parts of a large state that is replaced before it is stored.
+        is_too_fast = self._behind_s == _MOST_BEHIND_S and store.inline_value(put.value) is not None
+        if is_too_fast or self._deferred.has_outage or not self._call(partial(self._write, put)):
+            self._defer(put)
+        self._returned_s = time.monotonic()
+
+    def flush(self) -> None:
+        self._deferred.flush(self.key)
+
+    def _call(self, call: Callable[[], None]) -> bool:
+        """Returns False in an outage. The process's tasks then defer their states, until the thread gets through."""
+        try:
+            call()
+        except (BrokerUnavailable, DisksNearlyFull) as error:
+            logger.warning("the states of running tasks are stored once the cluster accepts them: %s", error)
+            self._deferred.has_outage = True
+            return False
+        return True
+
+    def _read(self) -> None:
+        found = self._broker.read_keys([self.key], is_patient=False).get(self.key)
+        self._earlier = (found.value if found else None,)
+
+    def _write(self, put: KeyWrite) -> None:
+        self._deferred.discard(self.key)
+        began_s = time.monotonic()
+        self._broker.update_keys({self.key: partial(self._decide, put, is_deferred=False)}, is_patient=False)
+        self._write_s = min(self._write_s, time.monotonic() - began_s)
+
+    def _defer(self, put: KeyWrite) -> None:
+        self._earlier = self._earlier or (None,)
+        self._deferred.put(self.key, partial(self._decide, put, is_deferred=True))
+
+    def _decide(self, put: KeyWrite, found: KeyValue, *, is_deferred: bool) -> list[KeyWrite]:
+        if found.final:
+            return []
+        if self._earlier and found.value not in self._earlier:
+            if self._status_of(found.value) in states.READY_STATES:
+                return []
+            if is_deferred:
+                # The task's next state is newer than the stored one, and must not be dropped too.
+                self._behind_s = 0.0
+                return []
+        self._earlier = found.value, put.value
+        return [put, *(store.part_deletes(found.value) if found.value != put.value else ())]
