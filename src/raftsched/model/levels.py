@@ -198,6 +198,7 @@ NAMED_SCHEDULES = 7  # Named schedules are saved and removed by name, and a resu
 REPORTED_WAITS = 7  # Nodes report whether calls wait for results, so that successes can otherwise share a later round.
 RECORDED_ANSWERS = 7  # A call that has changed nothing is remembered, so that its late copies change nothing either.
 STALLED_WORKERS = 7  # A session records that its worker's reports do not get through.
+HANDOVERS = 7  # An execution whose retry is another job stays FAILED until that retry is due.
 WARNINGS = 7  # A command that succeeds but writes to standard error raises an alert.
 GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones are minor.
 STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about to miss its start deadline.
