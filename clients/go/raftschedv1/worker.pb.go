@@ -2643,6 +2643,9 @@ type Failure struct {
 	StillRuns bool `protobuf:"varint,11,opt,name=still_runs,json=stillRuns,proto3" json:"still_runs,omitempty"`
 	// The work is no longer wanted, so the execution is cancelled instead of becoming a dead letter. Needs `permanent`,
 	// and LeaseBatch.allows_start_claims. Ignored for an execution with children. Since 0.6.0.
+	//
+	// With `retry_after_ms`, the worker has sent the retry as another job. From cluster level 7 on, the execution then
+	// stays FAILED for that long before it is cancelled.
 	Cancels       bool `protobuf:"varint,12,opt,name=cancels,proto3" json:"cancels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -71,7 +71,7 @@ DUE_COUNT = 1
 
 # The row of an execution. executions/blocks.py stores these rows, and earlier/executions.py those of levels 1 to 3.
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
-#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the three flags below)
+#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the four flags below)
 #   25 payload_bytes u24 | 28 profile u32
 #   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
 #   44 attempt u16 (the latest attempt, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
@@ -92,7 +92,9 @@ OWN_PAYLOAD = 0x40
 OLD_PAYLOAD = 0x20
 # A cancel was requested, and the worker was notified. The execution ends as CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
-CAUSE_BITS = 0x1F
+# The failed attempt's retry is another job. The execution is cancelled when its backoff ends. From level 7 on.
+HANDED_OVER = 0x10
+CAUSE_BITS = 0x0F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
 EXECUTION_FIRED_MS = slice(32, 40)

@@ -66,6 +66,9 @@ def outcome(leased: LeasedExecution, rng: random.Random, *, ended_ms: int, clust
     elif fails:
         result.permanent = handler == MOODY or (handler == "broken" and spread % 2 == 0)
         result.error_class = FATAL if handler == "fussy" else "sim.Error"
+        if handler == "broken" and result.permanent and leased.execution % 3 == 0:
+            # The worker hands the execution over.
+            result.cancels, result.retry_after_ms = True, 1 + leased.token % LONGEST_DELAY_MS
         if handler == "flaky" and rng.random() < OWN_DELAY_SHARE:
             result.retry_after_ms = rng.randint(1, LONGEST_DELAY_MS)
     return result

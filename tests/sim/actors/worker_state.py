@@ -67,6 +67,7 @@ class Result:
     # The delay that a failure or a snooze requests before the next attempt.
     retry_after_ms: int = 0
     snoozes: bool = False
+    cancels: bool = False
     error_class: str = ""
     returned: str = ""
     # A deliberate duplicate of another result. Duplicates are never resent.
@@ -139,6 +140,7 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 permanent=result.permanent,
                 retry_after_ms=result.retry_after_ms,
                 snooze=result.snoozes,
+                cancels=result.cancels,
                 error_class=result.error_class,
             )
             note = message.fail.notes.add(

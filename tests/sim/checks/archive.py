@@ -80,7 +80,8 @@ class Archive:
             raise Violation(f"execution {number} is {row.status}, and was removed")
         if row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
             raise Violation(f"execution {number} is a dead letter that waits for its replay, and was removed")
-        if is_eviction and (row.status != ExecutionState.SUCCEEDED or self.settings.max_size is None):
+        may_go = row.status == ExecutionState.SUCCEEDED or row.flags & rows.HANDED_OVER
+        if is_eviction and (not may_go or self.settings.max_size is None):
             raise Violation(f"execution {number} is {row.status}, and was evicted for {self.settings.max_size}")
         age_ms, most = (self.settings.min_age_ms, 0) if is_eviction else self._retention_of(context, row.job)
         # The worker reports the end time, so the lease time is the only safe lower bound. A time in the future predates

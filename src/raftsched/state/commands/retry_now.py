@@ -78,6 +78,8 @@ def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
 
 def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> str:
     """Returns what a FAILED or SNOOZED execution waits for; empty if that is only its retry."""
+    if execution_row[rows.EXECUTION_CAUSE] & rows.HANDED_OVER:
+        return "a retry that its worker has sent as another job; reschedule that job instead"
     if places.is_deferred(execution_row):
         if not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).has_key:
             return "earlier runs, because of its job's overlap policy"

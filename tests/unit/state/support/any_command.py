@@ -419,6 +419,7 @@ class AnyCommand(AnyOrder):
         for execution in earlier.executions[-1:]:
             request.after.add(token=earlier.token, execution_ids=[execution])
             fail.failures.add(token=earlier.token, execution=execution, permanent=True, cancels=True)
+            fail.failures[-1].retry_after_ms = 500 * len(key)
         self.node.batch(*([fail] if cancels else []), command)
 
     @rule(key=st.sampled_from(["x", "y"]), request_id=st.sampled_from("abc"), is_batch=st.booleans())

@@ -273,6 +273,25 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
     end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
 
 
+def hand_over(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """Fails an attempt whose worker has sent the retry as another job, which is due after `failure.retry_after_ms`.
+
+    Until then the execution is FAILED, so that it shows like any failure that waits for its retry. retries.py then
+    cancels it. The failure counts in no circuit: the worker has its own backoff, which a pace would only disturb.
+    """
+    context.queues.count(Flow.FAILED, context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).queue, 1)
+    _record(context, execution_key, execution_row, outcome_of(failure.classes), failure)
+    failed = rows.changed_execution(
+        execution_row,
+        failures=rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1,
+        started_ms=failure.started_ms,
+        ended_ms=failure.ended_ms,
+        add_flags=rows.HANDED_OVER,
+    )
+    status, retry_ms = FAIL[execution_row[_STATUS]], context.now_ms + failure.retry_after_ms
+    schedule_retry(context, execution_key, failed, status, retry_ms, _first_began_ms(execution_row), failure.error)
+
+
 def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:
     attempts.record(
         context,

@@ -11,7 +11,7 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions import borrowing
+from raftsched.state.rules.executions import borrowing, completions
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.transitions import DEFER, RETRY, is_in
 from raftsched.store import arrays, keys, rows
@@ -40,7 +40,10 @@ def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: by
 
 
 def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) -> None:
-    """Returns one or more executions to the ready queue, because their backoff has ended."""
+    """Returns one or more executions to the ready queue, because their backoff has ended.
+
+    Those that were handed over (`hand_over` in failures.py) are cancelled instead.
+    """
     waiting = context.executions.read(np.sort(arrays.ints(executions)))
     if np.count_nonzero(is_in(waiting, RETRY)) < len(waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
@@ -51,9 +54,14 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
     attempted = waiting.where(waiting["token"] != 0)
     tails = {execution: _NO_TIME + tail[keys.ID_BYTES :] for execution, tail in attempted.tails.items()}
     pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
-    context.executions.write(pending)
-    make_ready(context, pending)
-    borrowing.watch(context, pending.ids.tolist())
+    is_handed_over = pending.causes & rows.HANDED_OVER != 0
+    if ready := pending.where(~is_handed_over):
+        context.executions.write(ready)
+        make_ready(context, ready)
+        borrowing.watch(context, ready.ids.tolist())
+    if len(ready) < len(pending):
+        context.executions.write(ended := pending.where(is_handed_over).changed(status=ExecutionState.CANCELLED))
+        completions.ended(context, ended, ExecutionState.CANCELLED)
 
 
 def _without_stopping(context: ApplyContext, waiting: ExecutionBatch) -> ExecutionBatch:

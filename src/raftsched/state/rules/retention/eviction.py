@@ -147,8 +147,10 @@ class Eviction:
             return
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED and self._workflows.need(execution_row[rows.EXECUTION_JOB]):
             return
+        # In an outage, every retry of a Celery task leaves an execution that was handed over.
+        is_handed_over = execution_row[rows.EXECUTION_CAUSE] & rows.HANDED_OVER
         if (
-            execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED
+            (execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED or is_handed_over)
             and end_ms(context, execution_key, execution_row) <= self._old_until_ms
             and (is_newest or not recoveries.need(execution_key, execution_row, job_row))
             and not readers.need(execution_key, execution_row)

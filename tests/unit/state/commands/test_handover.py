@@ -1,0 +1,60 @@
+"""A failure whose retry is another job waits as FAILED, never runs again, and becomes no dead letter."""
+
+from contextlib import closing
+from pathlib import Path
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.results import Leased
+from tests.unit.state.commands.test_evict import survivors
+from tests.unit.state.support.absences import states
+from tests.unit.state.support.machines import Node
+
+
+def hand_over(node: Node, leased: Leased, count: int = 1) -> None:
+    fail = command_pb2.Fail()
+    for execution in leased.executions[:count]:
+        failure = fail.failures.add(token=leased.token, execution=execution, error="down", error_classes=["OSError"])
+        failure.permanent, failure.cancels, failure.retry_after_ms = True, True, 5_000
+    node.do(fail)
+
+
+def test_it_is_cancelled_when_its_retry_is_due_and_an_ordinary_retry_is_not(node: Node) -> None:
+    leased = node.run(node.open_session(), 2, max_attempts=2)
+    hand_over(node, leased)
+    node.fail(leased.token, [2])
+    hand_over(node, leased)
+    assert states(node, [1, 2]) == ["FAILED", "FAILED"]
+    assert "another job" in str(node.do(command_pb2.RetryNow(execution=1)))
+    node.check()
+
+    node.advance(5_000)
+    node.fire()
+    assert states(node, [1, 2]) == ["CANCELLED", "PENDING"]
+    assert (node.execution(1).error, node.execution(1).failures) == ("down", 1)
+    assert node.table("dead_letters") == []
+    assert survivors(node) == [2]
+
+
+def test_it_begins_no_streak(node: Node) -> None:
+    leased = node.run(node.open_session(), 120)
+    node.advance(10)
+    hand_over(node, leased, 120)
+    context = node.machine._context
+    assert (context.worker_circuits.all.count, context.limits.circuits.by_slot) == (0, {})
+
+
+def test_a_requested_cancel_does_not_wait(node: Node) -> None:
+    leased = node.run(node.open_session())
+    node.do(command_pb2.Started(blocks=[{"token": leased.token, "executions": (1).to_bytes(8)}]))
+    node.do(command_pb2.CancelExecution(execution=1))
+    assert states(node, [1]) == ["RUNNING"]
+    hand_over(node, leased)
+    assert states(node, [1]) == ["CANCELLED"]
+
+
+def test_level_6_cancels_it_at_once(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_6)
+    with closing(node.machine):
+        hand_over(node, node.run(node.open_session()))
+        assert states(node, [1]) == ["CANCELLED"]
