@@ -33,7 +33,7 @@ from celery import signals
 from celery.exceptions import NotRegistered, Reject, WorkerShutdown
 from celery.platforms import EX_FAILURE
 
-from raftsched.celery import helper, internals, messages, revokes
+from raftsched.celery import helper, internals, messages, protocol, revokes
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.broker import TASK_PATIENCE_S, Broker
 from raftsched.celery.helper import Helper
@@ -299,7 +299,7 @@ class Intake:
 
     def rejected(self, delivery_tag: object, *, requeue: bool) -> None:
         refusal = internals.failure(End.DEAD_LETTER, Reject("the consumer has rejected the message"))
-        self._post_settlement(delivery_tag, RETURNED if requeue else refusal)
+        self._post_settlement(delivery_tag, Outcome(End.REQUEUED, "requeued by its consumer") if requeue else refusal)
 
     def _post_settlement(self, delivery_tag: object, outcome: Outcome) -> None:
         """Ends a message that has not reached the pool, on the main loop's next turn.
@@ -460,6 +460,8 @@ class Intake:
 
     def _deliver(self, delivery: Delivery, queue: str) -> None:
         try:
+            if protocol.REQUEUES_FIELD in delivery.message:
+                delivery.message["properties"].setdefault("delivery_info", {})["redelivered"] = True
             self._transport.deliver(queue, delivery.message, delivery.lease)
         except Exception as error:
             # Celery would end with this error, and so would each worker that leases the job next.
@@ -612,7 +614,7 @@ class Intake:
             internals.forget_throttled(self._consumer, delivery.task_name, delivery.tag)
         elif delivery.stage is not Stage.RUNNING:
             internals.forget(delivery.request)
-        if outcome.end not in (End.RETRIED, End.RETURNED, End.POSTPONED):
+        if outcome.end not in (End.RETRIED, End.RETURNED, End.POSTPONED, End.REQUEUED):
             self._remembered[delivery.identity] = outcome
             if len(self._remembered) > _MAX_REMEMBERED:
                 self._remembered.popitem(last=False)

@@ -9,7 +9,7 @@ import logging
 import traceback
 import uuid
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial, wraps
 from typing import Any
 
@@ -19,6 +19,7 @@ from celery.backends.base import DisabledBackend
 from celery.concurrency.asynpool import AsynPool
 from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
+from celery.utils.time import maybe_make_aware
 
 from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
@@ -270,9 +271,16 @@ def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
     return outcome._replace(classes=(*outcome.classes[: MAX_CLASSES - 1], LAST_ATTEMPT_CLASS))
 
 
+def _handed_over(cause: BaseException, info: ExceptionInfo | None, when: object) -> Outcome:
+    """Describes the cause of a Retry. `when` is the retry's `eta` or `countdown`."""
+    if isinstance(when, datetime):
+        when = (maybe_make_aware(when) - datetime.now(UTC)).total_seconds()
+    return failure(End.HANDED_OVER, cause, info)._replace(delay_s=when if isinstance(when, int | float) else 0.0)
+
+
 def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
     """Describes an error. `info` has its original class even if the pool had to replace the error to pickle it."""
-    classes = class_names(error if info is None else info.type)
+    classes = class_names(error if info is None or end is End.HANDED_OVER else info.type)
     heading = _heading(classes[0], error)
     frames = b"" if info is None else info.traceback.encode(errors="replace")[_HEADING_BYTES + 1 - MAX_ERROR_BYTES :]
     return Outcome(end, f"{heading}\n{frames.decode(errors='ignore')}" if frames else heading, classes)
@@ -371,8 +379,12 @@ class Watch:
             # A cold shutdown has killed the task, and has stored no failure. The next worker decides about it.
             return RETURNED
         if self._is_requeued:
-            return RETURNED if isinstance(error, Reject) else failure(End.RETRIED, error, info)
-        if isinstance(error, (Retry, Ignore, *request.task.throws)):
+            return failure(End.REQUEUED, error) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
+        expected = (Retry, Ignore, *request.task.throws)
+        # A retry without a cause is only polling.
+        if isinstance(error, Retry) and isinstance(error.exc, BaseException) and not isinstance(error.exc, expected):
+            return _handed_over(error.exc, info, error.when)
+        if isinstance(error, expected):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return task_failure(error, info)
 

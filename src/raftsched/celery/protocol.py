@@ -41,6 +41,8 @@ from typing import Any, NamedTuple
 # A job is a Celery message if its content type begins with this.
 CONTENT_TYPE = "application/vnd.celery"
 WORKER_LOST_CLASS = "billiard.exceptions.WorkerLostError"
+# The first field of a requeued message, which counts its requeues.
+REQUEUES_FIELD = "requeues"
 
 # A worker that is blocked or frozen must not keep jobs from other workers. It ignores a job that it reads later than
 # this after the helper has sent it, and the helper takes back a job that is unread after twice as long.
@@ -76,6 +78,10 @@ class End(IntEnum):
     RETURNED = 5
     # Like RETURNED, after a pause.
     POSTPONED = 6
+    # The application has requeued it. After a pause, its job gets a new execution at the back of the queue.
+    REQUEUED = 7
+    # It has failed, and Celery has sent its retry as another job.
+    HANDED_OVER = 8
 
 
 class Outcome(NamedTuple):
@@ -84,6 +90,8 @@ class Outcome(NamedTuple):
     end: End
     text: str = ""
     classes: tuple[str, ...] = ()
+    # For HANDED_OVER: the time until the retry is due.
+    delay_s: float = 0.0
 
 
 SUCCEEDED, CANCELLED, RETURNED = Outcome(End.SUCCEEDED), Outcome(End.CANCELLED), Outcome(End.RETURNED)

@@ -36,6 +36,9 @@ class Batching(bootsteps.ConsumerStep):
 
         def receive(body: str, message: Any) -> None:
             _start(body)
+            if body == "again" and not message.delivery_info.get("redelivered"):
+                message.requeue()
+                return
             batch.append(message)
             while body == "last" and batch:
                 batch.pop().ack()
@@ -149,6 +152,15 @@ def requeue_once(self: Task, name: str) -> str:
     if not self.request.delivery_info["redelivered"]:
         raise Reject("not now", requeue=True)
     return name
+
+
+@shared_task(name="shop.requeue_until", bind=True, acks_late=True)
+def requeue_until(self: Task, name: str, awaited: str) -> bool:
+    """Requeues itself until the task `awaited` has started."""
+    _start(name)
+    if awaited not in (Path(os.environ[DIRECTORY_VARIABLE]) / STARTS_FILE).read_text().split():
+        raise Reject("locked", requeue=True)
+    return bool(self.request.delivery_info["redelivered"])
 
 
 @shared_task(name="shop.crash", acks_late=True, reject_on_worker_lost=True)

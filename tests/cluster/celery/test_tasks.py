@@ -50,17 +50,29 @@ def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> Non
     served.wait_state(retried.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
 
 
-def test_a_retry_with_or_without_a_cause_ends_its_job_at_the_first_attempt(served: Shop) -> None:
-    for retried in (served.send("autoretry_once"), served.send("retry_once", "di")):
-        assert served.get(retried) == 1
-        served.wait_state(retried.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
-        executions = [served.client.get_execution(job.last_execution_id) for job in served.jobs(retried.id)]
-        assert [execution.attempt for execution in executions] == [1, 1]
+def test_a_retry_is_a_failed_run_only_if_it_has_a_cause(served: Shop) -> None:
+    failing, polling = served.send("autoretry_once"), served.send("retry_once", "di")
+    assert (served.get(failing), served.get(polling)) == (1, 1)
+    served.wait_idle()
+    for retried, first in ((failing, ("CANCELLED", "KeyError", 1)), (polling, ("SUCCEEDED", "", 1))):
+        ids = sorted(job.last_execution_id for job in served.jobs(retried.id))
+        found = [(one.state, one.error_class, one.attempt) for one in map(served.client.get_execution, ids)]
+        assert found == [first, ("SUCCEEDED", "", 1)]
 
 
 def test_a_task_can_requeue_itself(served: Shop) -> None:
     assert served.get(served.send("requeue_once", "dee")) == "dee"
     assert served.starts["dee"] == 2
+
+
+def test_requeued_tasks_go_behind_the_others(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node)
+    locked = [shop.send("requeue_until", f"export-{number}", "unlock") for number in range(4)]
+    shop.send("requeue_until", "unlock", "unlock")
+    shop.start_worker("--concurrency=1")
+    assert [shop.get(one) for one in locked] == [True] * 4
+    (job,) = shop.jobs(locked[0].id)
+    assert shop.client.get_execution(job.last_execution_id).cause == "TRIGGER"
 
 
 def test_what_celery_refuses_is_a_dead_letter(served: Shop) -> None:

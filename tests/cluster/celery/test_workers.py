@@ -92,9 +92,11 @@ def test_a_solo_worker_keeps_nothing_ahead_and_a_custom_consumer_takes_no_slot(
         shop.wait_started(slow)
         until(lambda: [one.leased for one in _status(shop, worker.name)] == [len(bodies) + 1])
         shop.release(slow)
+        producer.publish("again", exchange="", routing_key="plain", serializer="json")
+        shop.wait_started("again", times=2)
         producer.publish("last", exchange="", routing_key="plain", serializer="json")
     shop.wait_idle()
-    assert (shop.starts, shop.dead_letters()) == (dict.fromkeys([*bodies, *names, "last"], 1), {})
+    assert (shop.starts, shop.dead_letters()) == (dict.fromkeys([*bodies, *names, "last"], 1) | {"again": 2}, {})
 
 
 def test_an_autoscaler_grows_for_countdowns_and_a_strategys_batch_ends_in_a_warm_shutdown(shop: Shop) -> None:

@@ -1,10 +1,14 @@
-"""How the final error of a task is reported."""
+"""How a task's final error, its retry and its requeue are reported."""
+
+from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
-from celery.exceptions import Reject
+from celery.exceptions import Reject, Retry
 
-from raftsched.celery.internals import task_failure
-from raftsched.celery.protocol import End
+from raftsched.celery.helper_process.requeues import pause_ms
+from raftsched.celery.internals import Watch, task_failure
+from raftsched.celery.protocol import End, Outcome
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 
 
@@ -12,3 +16,28 @@ from raftsched.model.retry import LAST_ATTEMPT_CLASS
 def test_only_an_ordinary_error_counts_against_its_worker(error: Exception, counts: bool) -> None:
     outcome = task_failure(error, None)
     assert (outcome.end, LAST_ATTEMPT_CLASS in outcome.classes[1:]) == (End.DEAD_LETTER, counts)
+
+
+def outcome_of(error: Exception) -> Outcome:
+    return Watch(Mock(task=Mock(throws=(KeyError,))), Mock())._outcome_of(error, None)
+
+
+@pytest.mark.parametrize("cause", [None, "a text", KeyError("listed in throws")])
+def test_a_retry_without_an_unexpected_cause_is_no_failure(cause: object) -> None:
+    assert outcome_of(Retry(exc=cause, when=5)).end is End.SUCCEEDED
+
+
+def test_a_retry_is_reported_with_its_cause_and_its_delay() -> None:
+    outcome = outcome_of(Retry(exc=OSError("down"), when=600))
+    assert outcome == (End.HANDED_OVER, "OSError: down", ("OSError", *outcome.classes[1:]), 600)
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    for eta in (tomorrow, tomorrow.replace(tzinfo=None)):
+        assert outcome_of(Retry(exc=OSError(), when=eta)).delay_s == pytest.approx(86_400, abs=600)
+
+
+@pytest.mark.parametrize(
+    ("payload", "wanted_ms"),
+    [(b"", 50), (b'{"headers":{"requeues":3,', 50), (b'{"requeues":1,"h', 100), (b'{\n "requeues": 9000,', 6_400)],
+)
+def test_the_pause_after_a_requeue_doubles_up_to_a_limit(payload: bytes, wanted_ms: int) -> None:
+    assert pause_ms(payload) == wanted_ms

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from raftsched.celery.body_registry import reference_in
+from raftsched.celery.helper_process import requeues
 from raftsched.celery.helper_process.bodies import Bodies
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.worker import HelperWorker
@@ -20,6 +21,7 @@ from raftsched.client.messages.failure_reports import Report, ReportedFailure, t
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.session import Session
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.model.limits import BACKOFF_MAX_MS
 from raftsched.v1.worker_pb2 import JobKind, LeaseBatch, Welcome
 
 logger = logging.getLogger(__name__)
@@ -204,12 +206,15 @@ class Leases:
             self._reconfigure()
         else:
             await self._worker.update_record()
+            is_requeued = (progress := context.last_progress) is not None and progress.message == requeues.PAUSED
+            if is_requeued and (moved := await requeues.move_to_back(self._client, context, payload)):
+                return await self._report(context, payload, _Held(), moved)
             if reference is not None and (refusal := await self._bodies.pass_on(lease, reference)):
-                return await self._report(context, _Held(), refusal)
+                return await self._report(context, payload, _Held(), refusal)
             self._held[lease] = held = self._pass_on(lease, context, payload)
         held.context.set_result(context)
         try:
-            return await self._report(context, held, await self._outcome(lease, context, held))
+            return await self._report(context, payload, held, await self._outcome(lease, context, held))
         finally:
             del self._held[lease]
             self._ending.discard(held)
@@ -248,11 +253,17 @@ class Leases:
                     raise
                 self._parent.call("cancelled", lease)
 
-    async def _report(self, context: Context, held: _Held, outcome: Outcome) -> str | None:
+    async def _report(self, context: Context, payload: bytes, held: _Held, outcome: Outcome) -> str | None:
         """Ends the handler in the way that the outcome asks for."""
         text = truncate(outcome.text)
-        if outcome.end is End.SUCCEEDED:
+        if outcome.end is End.HANDED_OVER and context.location[0].batch.allows_start_claims:
+            delay_ms = round(min(max(1, outcome.delay_s * 1000), BACKOFF_MAX_MS))
+            raise ReportedFailure(Report(text, True, outcome.classes, retry_after_ms=delay_ms, cancels=True))
+        if outcome.end in (End.SUCCEEDED, End.HANDED_OVER):
             return text or None
+        if outcome.end is End.REQUEUED:
+            context.progress("", message=requeues.PAUSED)
+            raise ReportedFailure(Report(text, retry_after_ms=requeues.pause_ms(payload), snooze=True))
         if outcome.end is End.DEAD_LETTER:
             raise ReportedFailure(Report(text, permanent=True, classes=outcome.classes))
         if outcome.end is End.CANCELLED:
