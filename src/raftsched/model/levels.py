@@ -201,6 +201,7 @@ STALLED_WORKERS = 7  # A session records that its worker's reports do not get th
 HANDOVERS = 7  # An execution whose retry is another job stays FAILED until that retry is due.
 WARNINGS = 7  # A command that succeeds but writes to standard error raises an alert.
 GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones are minor.
+HOST_ALARMS = 7  # A host without a worker keeps its alarm, which a leader of an earlier release would resolve.
 STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about to miss its start deadline.
 CONDITIONAL_PUTS = 7  # A put can depend on its key's version.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.

@@ -131,7 +131,11 @@ class Rollout:
 
     def _check_channels(self, plan: ImportPlan) -> None:
         """Warns if no channel would get the alerts about the host, or about a line's standard error or failure."""
-        if self._level < levels.WARNINGS or not plan.planned:
+        if not plan.planned:
+            return
+        if self._level < levels.WARNINGS:
+            reason = f"below level {levels.WARNINGS}, nobody is told when a command writes to standard error"
+            plan.warnings.append(Remark(0, "", f"{reason}; the cluster runs level {self._level}"))
             return
         gaps, namespace = [], self._client.namespace
         # The caller may lack the right to list rules or channels.

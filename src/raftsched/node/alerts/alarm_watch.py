@@ -199,7 +199,9 @@ class AlarmWatch:
     def _hosts_in_trouble(self, now_s: float) -> Iterator[Alert]:
         """Yields an alarm for each host that has been unable to run its jobs for as long as a queue may stall."""
         limit_s = self._settings.queue_stalled_after_ms / 1000
-        hosts = {host.name: host for host in hosts_in_trouble(self._machine.view(), self._machine)} if limit_s else {}
+        if not limit_s or self._machine.level < levels.HOST_ALARMS:
+            return
+        hosts = {host.name: host for host in hosts_in_trouble(self._machine.view(), self._machine)}
         self._in_trouble_since_s = {name: self._in_trouble_since_s.get(name, now_s) for name in hosts}
         for name, since_s in self._in_trouble_since_s.items():
             alarm = Alert(kind=alert_pb2.ALERT_KIND_QUEUE_STALLED, queue=name, message=hosts[name].problem)

@@ -54,9 +54,10 @@ def test_a_line_has_one_alert_until_it_runs_cleanly(node: Node) -> None:
     node.check()
 
 
-def test_an_error_after_chatter_is_sent_once_more(node: Node) -> None:
+@pytest.mark.parametrize("error", [DUMP_FAILED, "Killed", "pg_dump: Fehler: keine Verbindung"])
+def test_an_error_after_chatter_is_sent_once_more(node: Node, error: str) -> None:
     session = line(node)
-    for text in (CHATTER, CHATTER, f"{CHATTER}\n{DUMP_FAILED}", DUMP_FAILED, CHATTER, ""):
+    for text in (f"{CHATTER}\ntook 12 s", f"{CHATTER}\ntook 7 s", *[f"{CHATTER}\n{error}"] * 2, CHATTER, ""):
         run_next(node, session, text)
     assert alert_events(node) == ["+1", "+1", "-1"]
 

@@ -7,7 +7,7 @@ Invariant: a job has at most one such alert, and that names the latest execution
 """
 
 from raftsched.model import alerts
-from raftsched.model.error_patterns import TROUBLE
+from raftsched.model.error_patterns import TROUBLE, without_values
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.alerts import lifecycle
@@ -32,8 +32,7 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         return
     if alert := book.warnings.get(packed_job):
         if alert.execution_id < note.execution_id:
-            is_worse = TROUBLE.search(note.warning[: alerts.ERROR_MAX_LENGTH]) and not TROUBLE.search(alert.error)
-            update = lifecycle.escalate if is_worse else lifecycle.set_execution
+            update = lifecycle.escalate if _may_be_worse(note.warning, alert.error) else lifecycle.set_execution
             update(context, alert, note.execution_id, note.warning)
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
@@ -41,6 +40,12 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         alert.job_id, alert.job_name = keys.unpack_id(packed_job), rows.job_name(job_row)
         alert.error = note.warning[: alerts.ERROR_MAX_LENGTH]
         lifecycle.raise_alarm(context, alert)
+
+
+def _may_be_worse(warning: str, earlier: str) -> bool:
+    """Whether a new kind of line follows what was no error. That line may be in any language, or only say "Killed"."""
+    new, known = ({*map(without_values, text[: alerts.ERROR_MAX_LENGTH].split("\n"))} for text in (warning, earlier))
+    return not TROUBLE.search(earlier) and not new <= known
 
 
 def resolve_cleared(context: ApplyContext) -> None:

@@ -137,11 +137,15 @@ def skip_stale_runs(context: ApplyContext, heads: JobHeads, due_ms: Ints, chosen
 
 
 def _is_stale(context: ApplyContext, execution_row: bytes, next_due_ms: int) -> bool:
-    """Whether a waiting run has expired, or has no worker and will expire before `next_due_ms` (0: unknown)."""
+    """Whether a waiting run has expired, or is a tick without a worker that will expire before `next_due_ms`.
+
+    That time is 0 if it is unknown. No tick can stand in for a trigger, which may have a payload of its own.
+    """
     settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     namespace, queue, handler = settings.source
     is_served = any(one.takes(handler, namespace) for one in context.worker_groups.serving(queue))
-    wait_ms = 0 if is_served else max((next_due_ms or keys.MAX_MS) - 1 - context.now_ms, 0)
+    is_trigger = rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_TRIGGER
+    wait_ms = 0 if is_served or is_trigger else max((next_due_ms or keys.MAX_MS) - 1 - context.now_ms, 0)
     scheduled_for_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) - wait_ms
     has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
     return not has_begun and has_passed(context, settings, scheduled_for_ms, rows.cause_of(execution_row))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
@@ -36,6 +37,14 @@ def test_a_run_always_waits_for_a_worker_that_is_away(node: Node, every_min: int
         assert [one.status for one in node.executions_of(job)].count(PENDING) == 1
         node.advance(MINUTE_MS)
     node.check()
+
+
+def test_no_tick_takes_the_place_of_a_trigger(node: Node) -> None:
+    (job,) = node.create(due_ms=START_MS + MINUTE_MS, every_ms=10 * MINUTE_MS, start_deadline_ms=9 * MINUTE_MS)
+    node.do(command_pb2.TriggerJob(job=job))
+    node.advance(MINUTE_MS)
+    node.fire()
+    assert node.lease(node.open_session()).scheduled_for_ms == (START_MS,)
 
 
 def test_a_run_keeps_its_place_among_a_workers_backlog_until_its_deadline(node: Node) -> None:
