@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain
 
 from raftsched.api.explain.ejections import ejection_advice
 from raftsched.api.health.problems import first_few, problem
@@ -11,9 +12,11 @@ from raftsched.state.queries.cluster import WorkerRecord, get_worker
 from raftsched.state.queries.ejections import EjectedWorker, by_proof
 from raftsched.state.queries.failing import Failing, FailingJob
 from raftsched.state.queries.jobs import get_profile
-from raftsched.store import rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
+from raftsched.store.jobs import key_holders
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 
@@ -21,19 +24,27 @@ def absence_problems(view: View, machine: Machine) -> list[HealthProblem]:
     # The core thread changes the sessions, so they are copied in one step.
     sessions = [session for session, row in list(machine.sessions.items()) if row.grace_ms]
     absent = [worker for session in sessions if (worker := get_worker(view, session)) and worker.row.grace_ms]
-    return first_few(absent, _describe_absent, "absent workers", "queue workers")
+    return first_few(absent, partial(_describe_absent, view), "absent workers", "queue workers")
 
 
-def _describe_absent(worker: WorkerRecord) -> HealthProblem:
+def _describe_absent(view: View, worker: WorkerRecord) -> HealthProblem:
     runs = counted(worker.leased, "run") if worker.leased else "a run"
+    execution = _held_execution(view, worker.session)
     return problem(
         "WORKER_ABSENT",
         f"The worker {worker.row.worker} is silent, and may still be working on {runs} that must not start twice.",
-        "Bring the worker back within the grace time. Otherwise the outcome stays unknown.",
-        "queue workers",
+        "Bring the worker back within the grace time. If the worker is dead, abandon the run sooner.",
+        f"execution abandon {execution}" if execution else "queue workers",
         since_ms=worker.row.renewed_ms,
         worker=worker.row.worker,
     )
+
+
+def _held_execution(view: View, session: int) -> int:
+    """Returns an execution that is leased to the session, or whose handler is stopping there; 0 if there is none."""
+    leases = with_prefix(view, view.tables.leases, keys.pack_id(session))
+    leased = (one for _, lease in leases for one in id_columns.unpack_ids(rows.LeaseRow.unpack(lease).executions))
+    return next(chain(leased, (one.execution for one in key_holders.handlers(view, session))), 0)
 
 
 def reported_problems(machine: Machine) -> list[HealthProblem]:

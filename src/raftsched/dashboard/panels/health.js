@@ -155,9 +155,9 @@ function problemLine({ kind, severe, summary, next_step, since_time, may_be_olde
     (about.node ? "nodes" : PAGES[kind ?? ""]);
   const since =
     since_time && `Since ${moment(since_time)} (${relative(since_time)})${may_be_older ? " or earlier" : ""}. `;
-  // Only alarms and alerts show their command line. The other problems link to a page that can do the same.
+  // Only these problems show their command line. The others link to a page that can do the same.
   const step =
-    about.command && (kind === "ALARM" || kind === "ALERT")
+    about.command && ["ALARM", "ALERT", "WORKER_ABSENT"].includes(kind ?? "")
       ? next_step.replace(/\.$/, () => `: \`${about.command}\``)
       : next_step;
   return h(

@@ -39,11 +39,13 @@ async def test_an_absent_worker_is_named_until_its_run_is_abandoned(harness: Har
         await client.cancel_execution(execution, abandon=True)
     harness.advance(seconds=601)
     core.apply(Command(tick=Tick(limit=10)))
-    assert [(one.kind, one.worker) for one in await problems(harness)] == [("WORKER_ABSENT", "db1")]
+    abandon = f"raftsched execution abandon {execution}"
+    found = [(one.kind, one.worker, one.command) for one in await problems(harness)]
+    assert found == [("WORKER_ABSENT", "db1", abandon)]
     assert [one.absent_since is not None async for one in client.workers(linearizable=True)] == [True]
     hosts = await client.hosts(["default", "other"])
     assert [(one.has_worker, one.absent) for one in hosts] == [(False, True), (False, False)]
-    assert (await why(harness, job.id, "WORKER_ABSENT", "db1")).command == f"raftsched execution abandon {execution}"
+    assert (await why(harness, job.id, "WORKER_ABSENT", "db1")).command == abandon
 
     assert (await client.cancel_execution(execution, abandon=True)).state == "CANCELLED"
     core.apply(Command(tick=Tick(limit=10)))
