@@ -3,21 +3,28 @@
 The explanations are composed by the node, in `api/explain/`.
 """
 
+import shlex
 import textwrap
+import time
 from zoneinfo import ZoneInfo
 
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.names import JOB, QUEUE, chosen_job, name_option, namespace_option
 from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
 from raftsched.cli.printing.escapes import escape_controls
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, NOT_FOUND, Failure
 from raftsched.cli.printing.output import console, print_json
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
-from raftsched.client import Explanation
+from raftsched.client import ExplainReason, Explanation, JobNotFound, JobOrder, SyncClient
 from raftsched.model.zones import zone
+
+_CELERY_ID_LABEL = "celery.id"
+# Labels have no index, and a mistyped name is searched for as well.
+_SEARCH_S = 5.0
 
 
 @click.command("why", epilog=EXIT_CODES_HELP)
@@ -43,13 +50,14 @@ def why(
 ) -> None:
     """Say why a job does not run, did not run, or failed.
 
-    JOB is an id or a name. The output gives the cause, the remedy, and the command to run next. The command works
-    without a quorum.
+    JOB is an id, a name, or the id of a Celery task. If the latter has only digits, pass it with --name. The output
+    gives the cause, the remedy, and the command to run next. The command works without a quorum.
 
     \b
     Examples:
       raftsched why nightly
       raftsched why nightly --on sunday
+      raftsched why 5b0e3c1a-7d42-4f6b-9a18-c2e4d6f80b37
       raftsched why --execution 1201
       raftsched why --queue mail --json
     """
@@ -63,8 +71,9 @@ def why(
             response = client.explain_execution(execution, time_zone=time_zone)
         elif queue is not None:
             response = client.explain_queue(queue, time_zone=time_zone)
+        elif isinstance(subject := chosen_job(job, name), str) and not (day or at):
+            response = _explain_name(client, subject, time_zone)
         else:
-            subject = chosen_job(job, name)
             if at and tz is None:
                 found = client.get(subject)
                 tz = zone(found.time_zone) if found.time_zone else None
@@ -77,6 +86,44 @@ def why(
     for other in response.also:
         click.echo()
         _print(other, "Also: ")
+
+
+def _explain_name(client: SyncClient, name: str, time_zone: str) -> Explanation:
+    """Explains the job with this name, or else the newest job of the Celery task with this id, or else its state."""
+    known: Explanation | JobNotFound
+    try:
+        known = client.explain(name, time_zone=time_zone)
+        if known.job_id or known.reason == ExplainReason.NO_QUORUM:
+            return known
+    except JobNotFound as error:
+        known = error
+    try:
+        if job := _newest_job_of_task(client, name):
+            return client.explain(job, time_zone=time_zone)
+    except TimeoutError:
+        message = f"gave up the search for a job with the Celery id {name!r} after {_SEARCH_S:g} s"
+        label = shlex.quote(f"{_CELERY_ID_LABEL}={name}")
+        advice = f"search all jobs with: raftsched job list --namespace {client.namespace} --label {label}"
+        if isinstance(known, JobNotFound):
+            message = f"no job has this name; {message}"
+            raise Failure(message, exit_code=NOT_FOUND, reason=known.reason, advice=advice) from None
+        warn(f"{message}; {advice}")
+    if isinstance(known, JobNotFound):
+        raise known
+    return known
+
+
+def _newest_job_of_task(client: SyncClient, task_id: str) -> int | None:
+    """Raises TimeoutError after _SEARCH_S."""
+    end_s = time.monotonic() + _SEARCH_S
+
+    def stop_in_time(_fraction: float) -> None:
+        if time.monotonic() > end_s:
+            raise TimeoutError
+
+    labels = {_CELERY_ID_LABEL: task_id}
+    jobs = client.list(labels=labels, order=JobOrder.NEWEST, page_size=1, linearizable=True, on_progress=stop_in_time)
+    return next((job.id for job in jobs), None)
 
 
 def _print(explanation: Explanation, prefix: str) -> None:

@@ -103,14 +103,14 @@ def _awaiting_retry(
         is_interrupted = any(one.is_interrupted for one in latest)
         cause = "released by a worker that stopped" if is_interrupted else "snoozed by its handler"
         if latest and latest[0].error_class == CIRCUIT_OPEN_CLASS:
-            cause = f"snoozed by an open circuit breaker after a failure ({_error_line(latest[0].error)})"
+            cause = f"snoozed by an open circuit breaker after a failure ({error_line(latest[0].error)})"
         summary = f"{subject} was {cause}, and is due again {when}"
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
         )
     return make_explanation(
         "BACKOFF",
-        f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {_error_line(row.error)}",
+        f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",
         until_ms=row.changed_ms,
@@ -123,7 +123,7 @@ def _dead(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explana
     row, error_class = record.row, _error_class(ctx, record)
     remedy, command = dead_letter_advice(ctx, record, error_class)
     attempts = counted(row.attempt, "attempt")
-    summary = f"{subject} failed on {ctx.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
+    summary = f"{subject} failed on {ctx.at(row.changed_ms)} after {attempts}: {error_line(row.error)}"
     return make_explanation("FAILED", summary, remedy, command, error=row.error, error_class=error_class)
 
 
@@ -149,7 +149,7 @@ def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:
     return attempts[-1].error_class if attempts else ""
 
 
-def _error_line(error: str) -> str:
+def error_line(error: str) -> str:
     """Returns the error's first line, truncated.
 
     A first line that ends in a colon only introduces the output below it, so the error's last line is appended then.

@@ -12,6 +12,7 @@ from contextlib import suppress
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.backfills import explain_backfill
+from raftsched.api.explain.celery_states import explain_namesake, explain_task, explain_task_of
 from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.job_keys import explain_sends
@@ -106,8 +107,15 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 if record is None:
                     raise ExecutionNotFound(field="execution_id", execution_id=str(request.execution_id))
                 ctx = context_for(job := get_job(view, record.row.job))
-                return explain_execution(ctx, record) + explain_sends(ctx, job)
-            job = requested_job(view, request)
+                return explain_execution(ctx, record) + explain_sends(ctx, job) + explain_task_of(ctx, job)
+            try:
+                job = requested_job(view, request)
+            except JobNotFound:
+                # The name may be a Celery task's id. Its jobs have no index, so the caller searches for them.
+                name, is_about_now = request.job_name, request.WhichOneof("when") is None
+                if name.name and is_about_now and (found := explain_task(context_for(None), name.namespace, name.name)):
+                    return found
+                raise
             ctx = context_for(job)
             earlier = _predecessors(view, request, job)
             if request.HasField("day"):
@@ -117,7 +125,9 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
             else:
                 found = explain_job(ctx, job) + [one for old in earlier for one in explain_unfinished(ctx, old)]
                 found += [one for old in earlier for one in explain_backfill(ctx, old)]
-                return _with_subject(found, job.id, job.profile.queue) + explain_sends(ctx, job)
+                found = _with_subject(found, job.id, job.profile.queue) + explain_sends(ctx, job)
+                namesake = explain_namesake(ctx, job) if request.HasField("job_name") else []
+                return found + explain_task_of(ctx, job) + namesake
             recorded = [old for old in earlier if has_records(ctx, old, period)]
             # If the job with the name was created after the period began and has no run in it, the question is probably
             # about the earlier jobs with that name. Explain those first.
