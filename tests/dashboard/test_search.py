@@ -1,11 +1,14 @@
 """The search box finds a job by what its sender knows, and lists show the job's key and arguments."""
 
+import json
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Route, expect
 
+from raftsched.client import SyncClient
+from raftsched.client.types.key_values import KeyWrite
 from tests.dashboard.shop import Shop, empty_shop, from_now
 from tests.dashboard.visitor import Visitor
 from tests.released.mixed import NEW, MixedCluster
@@ -38,6 +41,31 @@ def test_a_sent_task_is_found_by_name_argument_or_key(visitor: Visitor, shop: Sh
     assert [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[:1]
     visitor.leave()
     shop.call("POST", f"jobs/{jobs[0]}:delete")
+
+
+def test_a_celery_id_shows_the_newest_job_and_the_state(visitor: Visitor, shop: Shop, name: str) -> None:
+    task_id = f"<b>{name}</b> 1"
+    jobs = [send(shop, "charge", {"id": task_id}, labels={"celery.id": task_id}, delay="86400s") for _ in range(2)]
+    stored = {"status": "RETRY", "result": {"exc_type": "Declined", "exc_message": ["<i>no</i>\u202e"]}}
+    with SyncClient([shop.cluster.addresses[1]]) as client:
+        key = f"celery/result/celery-task-meta-{task_id}"
+        client.write_keys([KeyWrite.put(key, b"=" + json.dumps(stored).encode(), keep=600)])
+    state = rf"The Celery task {task_id} has the state RETRY: Declined: <i>no</i>\u202e."
+    box, explanation = visitor.main.get_by_role("searchbox"), visitor.main.locator(".explanation")
+    visitor.open(shop.url, "jobs")
+    box.fill(task_id)
+    visitor.sees(f"Job {jobs[1]} is not due", state, within=explanation)
+    visitor.check_accessibility()
+    # The page may ask for the explanation of a job that has just been deleted.
+    visitor.expected_statuses.add(404)
+    for job in jobs:
+        shop.call("POST", f"jobs/{job}:delete")
+    for view in ("jobs", "runs"):
+        visitor.open(shop.url, view)
+        box.fill(task_id)
+        expect(explanation).to_have_text(state)
+        box.fill(task_id[:-1])
+        expect(explanation).to_have_count(0)
 
 
 def test_a_part_shows_its_different_matches_and_an_argument_is_exact(visitor: Visitor, shop: Shop, name: str) -> None:

@@ -47,6 +47,9 @@ class Visitor:
             self.errors.append(message.text)
 
     def _record_response(self, response: Response) -> None:
+        # A search asks whether its text is the id of a Celery task.
+        if response.status == 404 and "/explanation?by=name" in response.url:
+            return
         # A node that is short of CPU may briefly respond with 503 or 504. The page then retries.
         if 400 <= response.status <= 501 and response.status not in self.expected_statuses:
             self.errors.append(f"{response.status} from {response.url}")

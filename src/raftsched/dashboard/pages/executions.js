@@ -6,6 +6,7 @@ import { words } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { executionTable } from "../panels/execution-table.js";
+import { explainSearchedTask } from "../panels/explanation.js";
 import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import {
   asQuery,
@@ -69,6 +70,7 @@ export function executionsPage() {
     ),
     bulkProgress(),
     id && link(`Open the execution with the id ${id}`, `runs/${id}`),
+    explainSearchedTask(reading.data?.items),
     sheet(paged(reading, empty("No executions found"), executionTable)),
   ];
 }

@@ -11,6 +11,7 @@ import { href, route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { parentLink } from "../panels/children.js";
+import { explainSearchedTask } from "../panels/explanation.js";
 import { chip, chosen, exactFilter, filter, filters } from "../ui/filters.js";
 import {
   argumentsLine,
@@ -112,6 +113,7 @@ export function jobsPage() {
     ),
     bulkProgress(),
     id && link(`Open the job with the id ${id}`, `jobs/${id}`),
+    explainSearchedTask(reading.data?.items),
     sheet(paged(reading, total === 0 ? NO_JOBS : empty("No job matches", link("Clear the filters", "jobs")), jobTable)),
   ];
 }

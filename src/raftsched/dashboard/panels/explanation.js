@@ -6,6 +6,7 @@ import { h } from "../lib/dom.js";
 import { route } from "../lib/route.js";
 import { userZone } from "../lib/time.js";
 import { visible } from "../ui/data.js";
+import { searchedText } from "../ui/job-search.js";
 import { notice, prose } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { executionLink, jobLink } from "../ui/names.js";
@@ -28,6 +29,7 @@ const NORMAL = [
   "WAITS_FOR_KEY",
   "MERGED",
 ];
+const TASK_STATES = ["SUCCEEDED", "FAILED", "BACKOFF", "CANCELLED", "RUNNING", "NO_RECORD"];
 
 /** @param {string | null} job_id @param {{day?: string, time?: string}} [when] */
 export const explainJob = (job_id, when) =>
@@ -41,22 +43,43 @@ export const explainExecution = (execution_id) =>
 export const explainQueue = (name) =>
   explanation(read("GET /api/queues/{name}/explanation", { name, time_zone: userZone() }));
 
+/**
+ * Explains the Celery task whose id is the searched text, if there is one. Without a job of the task in the list, it
+ * shows only the stored state.
+ * @param {{job_id: string | null, namespace: string, labels?: Record<string, string>}[]} [items] what the search found
+ */
+export function explainSearchedTask(items = []) {
+  const text = searchedText();
+  if (!text) return undefined;
+  const jobs = items.filter(({ labels }) => labels?.["celery.id"] === text).map(({ job_id }) => Number(job_id));
+  if (jobs.length) return explainJob(String(Math.max(...jobs)));
+  const namespace = route().query.namespace ?? items[0]?.namespace;
+  // Most texts are no task's id, so an error of this request is not shown.
+  const { data } = read("GET /api/jobs/{job_id}/explanation", { job_id: text, by: "name", namespace }, { typed: true });
+  const state = data?.explanation && [data.explanation, ...data.also].find(isTaskState);
+  return state ? notices([state]) : undefined;
+}
+
+/** @param {Api.Explanation} fact */
+const isTaskState = ({ job_id, reason }) => !job_id && TASK_STATES.includes(reason ?? "");
+
 /** @param {import("../api/readings.js").Reading<Api.ExplainResponse>} reading */
 function explanation(reading) {
   return loaded(reading, ({ explanation: main, also }) => {
     // Of the secondary explanations, only problems are shown here. The ribbon of occurrences already shows what went
     // well.
-    const problems = also.filter((fact) => ["bad", "warn"].includes(toneOf(fact))).slice(0, FURTHER_FACTS);
-    return (
-      main &&
-      h(
-        "div.stack.tight.explanation",
-        {},
-        [main, ...problems].map((fact) => notice(toneOf(fact), prose(visible(fact.summary)), advice(fact))),
-      )
-    );
+    const problems = also.filter((fact) => !isTaskState(fact) && ["bad", "warn"].includes(toneOf(fact)));
+    return main && notices([main, ...also.filter(isTaskState), ...problems.slice(0, FURTHER_FACTS)]);
   });
 }
+
+/** @param {Api.Explanation[]} facts */
+const notices = (facts) =>
+  h(
+    "div.stack.tight.explanation",
+    {},
+    facts.map((fact) => notice(toneOf(fact), prose(visible(fact.summary)), advice(fact))),
+  );
 
 /** @param {Api.Explanation} fact */
 function toneOf({ reason }) {
