@@ -1,8 +1,8 @@
 """The states that a running task reports, on a real node. The test's thread runs the task, and decides the races."""
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +12,7 @@ from celery.app import trace
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.results import deferred, progress
 from raftsched.client import KeyWrite, NodeTooOld
-from tests.unit.celery.test_results import app as app
+from tests.unit.celery.support import app as app
 from tests.unit.client.conftest import node as node
 
 
@@ -102,14 +102,17 @@ def test_a_tight_loop_stores_its_last_state_but_not_over_a_later_one(
         update_keys(*args, **options)
 
     monkeypatch.setattr(Broker, "update_keys", slowly)
-    monkeypatch.setattr(progress, "time", type(time)("time"))
-    monkeypatch.setattr(progress.time, "monotonic", lambda: clock_s[0], raising=False)
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: clock_s[0]))
 
     def body(task: Any) -> None:
         with thread_paused(app):
             for step in range(50):
                 task.update_state(state="PROGRESS", meta=step)
-            assert stored(app) == ("PROGRESS", 6)
+            assert stored(app) == ("PROGRESS", 8)
+            clock_s[0] += 0.02
+            task.update_state(state="PROGRESS", meta="after a pause")
+            assert stored(app) == ("PROGRESS", "after a pause")
+            task.update_state(state="PROGRESS", meta=49)
             if later:
                 store_elsewhere(app, later)
 

@@ -2,6 +2,7 @@
 
 import inspect
 import re
+import textwrap
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -16,10 +17,10 @@ from celery.backends.redis import RedisBackend
 from raftsched.celery import Backend
 from raftsched.celery.broker import Broker
 from raftsched.client import KeyWrite
-from tests.unit.celery.test_first_send import CELERY, output_of
-from tests.unit.celery.test_results import app as app
-from tests.unit.celery.test_results import application
+from tests.unit.celery.support import app as app
+from tests.unit.celery.support import application
 from tests.unit.client.conftest import node as node
+from tests.unit.client.programs import program
 from tests.waiting import DEADLINE_S, until
 
 # Redis's connection and subscriptions. Each raises AttributeError.
@@ -108,8 +109,9 @@ def test_any_wait_calls_the_callbacks_of_other_results(app: Celery) -> None:
 @pytest.mark.suite("long")
 async def test_a_greenlet_calls_the_callbacks(tmp_path: Path, node: str) -> None:
     source = """
-        import queue
-        app.conf.result_backend, called = app.conf.broker_url, queue.Queue()
+        from gevent import monkey; monkey.patch_all()
+        import celery, queue
+        app, called = celery.Celery(backend="raftsched://?namespace=greenlet&send_timeout=60"), queue.Queue()
         app.AsyncResult("alone").then(lambda result: called.put(result.result))
         group = app.GroupResult("group", [app.AsyncResult("member")])
         group.then(lambda result: called.put(result.id))
@@ -117,8 +119,8 @@ async def test_a_greenlet_calls_the_callbacks(tmp_path: Path, node: str) -> None
             app.backend.mark_as_done(task_id, 4)
             print(called.get())
     """
-    patch = "from gevent import monkey; monkey.patch_all()"
-    assert await output_of(tmp_path, node, patch, CELERY, source) == ["4", "group"]
+    async with program(tmp_path, [node], textwrap.dedent(source)) as script:
+        assert (await script.exit_code(), script.err, script.out.split()) == (0, "", ["4", "group"])
 
 
 def test_on_message_gets_the_states_of_a_chords_members(app: Celery) -> None:

@@ -3,8 +3,6 @@
 import contextlib
 import pickle
 import threading
-import uuid
-from collections.abc import Iterator
 from typing import Any
 
 import celery
@@ -19,24 +17,12 @@ from celery.worker import state as worker_state
 from raftsched.celery import Backend, refusals
 from raftsched.celery.results.store import keep_of, name_of
 from raftsched.client import InvalidField, KeyWrite, NodeTooOld, SyncClient, UnknownName
+from tests.unit.celery.support import app as app
+from tests.unit.celery.support import application
 from tests.unit.client.conftest import node as node
 from tests.waiting import DEADLINE_S, until
 
 LARGE = "ü" * 1_000_000
-
-
-@contextlib.contextmanager
-def application(**settings: Any) -> Iterator[Celery]:
-    with Celery(set_as_current=False) as app:
-        app.conf.update(settings)
-        yield app
-
-
-@pytest.fixture
-def app(node: str) -> Iterator[Celery]:
-    url = f"raftsched://{node}?namespace=r{uuid.uuid4().hex[:8]}&send_timeout=60"
-    with application(broker_url=url, result_backend=url, accept_content=["json", "pickle"]) as app:
-        yield app
 
 
 def sent(app: Celery) -> list[bytes]:

@@ -19,14 +19,15 @@ from raftsched.client.types.key_values import KeyValue, KeyWrite
 
 logger = logging.getLogger(__name__)
 
-# A task may fall this far behind by waiting for its writes. So each state of a short burst is stored.
-_MOST_BEHIND_S = 0.5
-# A task that reports less often than this never counts as a tight loop, however slow its first write was.
-_LONGEST_WRITE_S = 0.1
+# A report is part of a tight loop if it follows the previous one sooner than a write takes, and than this time. The
+# bound keeps a busy cluster from deciding which states of an ordinary task are stored.
+_TIGHT_GAP_S = 0.01
+# A tight loop first waits this long for its writes. So each state of a short burst is stored.
+_BURST_S = 0.5
 
 
 class Progress:
-    """One run of a task. Only the task calls it. The thread of deferred.py also runs `_decide`, but never at once."""
+    """One run of a task. Only the task calls it, but the thread of deferred.py runs `_decide` for a deferred state."""
 
     def __init__(self, broker: Broker, key: str, status_of: Callable[[bytes | None], str | None]) -> None:
         self.key = key
@@ -34,11 +35,10 @@ class Progress:
         # The stored values that precede the run's next state: its last write, and the value that this was to replace.
         # Any other value was written elsewhere, and later. It is empty until the run has read the key.
         self._earlier: tuple[bytes | None, ...] = ()
-        # The duration of the quickest write, and the monotonic time at which `report` last returned.
-        self._write_s = _LONGEST_WRITE_S
-        self._returned_s = time.monotonic()
-        # By how much the writes have taken longer than the task's own work between them.
-        self._behind_s = 0.0
+        # The duration of the last write, and the monotonic time at which `report` last returned.
+        self._write_s = self._returned_s = 0.0
+        # What is left of `_BURST_S`. Writes use it up, and pauses between the reports refill it.
+        self._burst_s = _BURST_S
 
     def start(self, put: KeyWrite) -> None:
         """Defers the STARTED of `task_track_started`, so that it costs the task a read but no commit."""
@@ -47,10 +47,10 @@ class Progress:
         self._defer(put)
 
     def report(self, put: KeyWrite) -> None:
-        began_s = time.monotonic()
-        self._behind_s = min(max(self._behind_s + self._write_s - (began_s - self._returned_s), 0.0), _MOST_BEHIND_S)
+        if (gap_s := time.monotonic() - self._returned_s) >= min(self._write_s, _TIGHT_GAP_S):
+            self._burst_s = min(self._burst_s + gap_s, _BURST_S)
         # Nothing would delete the parts of a large state that is replaced before it is stored.
-        is_too_fast = self._behind_s == _MOST_BEHIND_S and store.inline_value(put.value) is not None
+        is_too_fast = not self._burst_s and store.inline_value(put.value) is not None
         if is_too_fast or self._deferred.has_outage or not self._call(partial(self._write, put)):
             self._defer(put)
         self._returned_s = time.monotonic()
@@ -76,7 +76,8 @@ class Progress:
         self._deferred.discard(self.key)
         began_s = time.monotonic()
         self._broker.update_keys({self.key: partial(self._decide, put, is_deferred=False)}, is_patient=False)
-        self._write_s = min(self._write_s, time.monotonic() - began_s)
+        self._write_s = time.monotonic() - began_s
+        self._burst_s = max(self._burst_s - self._write_s, 0.0)
 
     def _defer(self, put: KeyWrite) -> None:
         self._earlier = self._earlier or (None,)
@@ -90,7 +91,7 @@ class Progress:
                 return []
             if is_deferred:
                 # The task's next state is newer than the stored one, and must not be dropped too.
-                self._behind_s = 0.0
+                self._burst_s = _BURST_S
                 return []
         self._earlier = found.value, put.value
         return [put, *(store.part_deletes(found.value) if found.value != put.value else ())]
