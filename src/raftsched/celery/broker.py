@@ -120,7 +120,14 @@ class Broker:
             raise PermissionDenied(f"The grant {identity.grant.name} lacks the queue {name}: add that queue, or '*'.")
 
     def cluster_level(self) -> int:
-        return self._call(lambda client: client.status()).level
+        level = self._call(lambda client: client.status()).level
+        self._level = max(self._level, level)
+        return level
+
+    @property
+    def has_conditional_puts(self) -> bool:
+        """False until a node has reported level 7."""
+        return self._level >= levels.CONDITIONAL_PUTS
 
     def request_for(self, message: Message, queue: str, request_id: str, reference: str = "") -> CreateJobRequest:
         """Returns the request that creates the message's job; see `jobs.create_request`."""

@@ -8,12 +8,14 @@ from typing import Any
 import pytest
 from celery import Celery, states
 from celery.app import trace
+from celery.app.task import Context
 
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.results import deferred, progress
 from raftsched.client import KeyWrite, NodeTooOld
 from tests.unit.celery.support import app as app
 from tests.unit.client.conftest import node as node
+from tests.waiting import until
 
 
 def run(app: Celery, body: Callable[[Any], None], **options: Any) -> None:
@@ -78,6 +80,16 @@ def test_a_state_is_stored_when_the_call_returns_unless_the_task_was_killed(app:
 
     run(app, body)
     assert stored(app) == (states.REVOKED, None)
+
+
+def test_below_level_7_the_worker_restores_the_outcome_of_a_killed_task(
+    app: Celery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Broker, "has_conditional_puts", False)
+    with thread_paused(app):
+        app.backend.mark_as_revoked("t", "terminated", Context(id="t"))
+        store_elsewhere(app, "PROGRESS")
+    until(lambda: stored(app)[0] == states.REVOKED)
 
 
 def test_a_state_does_not_replace_one_that_arrives_during_its_write(app: Celery) -> None:
