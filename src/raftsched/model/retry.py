@@ -21,6 +21,8 @@ SHUTDOWN_CLASS = "raftsched.Shutdown"
 OUTCOME_UNKNOWN_CLASS = "raftsched.OutcomeUnknown"
 # The class of the snooze with which an execution waits for its children or a signal.
 WAITING_CLASS = "raftsched.Waiting"
+# The class of the snooze by which a Celery worker returns a task that it has not run.
+RETURNED_CLASS = "raftsched.Returned"
 # The class of the snooze that replaces a failure while a circuit breaker is open.
 CIRCUIT_OPEN_CLASS = "raftsched.CircuitOpen"
 # The class of a parent that returned, and has a failed child that none of its waits had reported.

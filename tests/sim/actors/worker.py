@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 
+from raftsched.model.retry import RETURNED_CLASS
 from raftsched.v1 import worker_pb2
 from tests.checker import Completion
 from tests.sim.actors.handler_calls import HandlerCalls, result_of
@@ -673,7 +674,7 @@ class SimWorker:
                 )
             else:
                 self._ledger.count("confirmed snoozes" if result.snoozes else "confirmed failures")
-                if result.retry_after_ms:
+                if result.retry_after_ms and result.error_class != RETURNED_CLASS:
                     again_ms = result.cluster_ms + result.retry_after_ms
                     self._ledger.not_before_ms[leased.execution, leased.token] = again_ms
                 if not result.snoozes:

@@ -22,6 +22,7 @@ from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.session import Session
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.limits import BACKOFF_MAX_MS
+from raftsched.model.retry import RETURNED_CLASS
 from raftsched.v1.worker_pb2 import JobKind, LeaseBatch, Welcome
 
 logger = logging.getLogger(__name__)
@@ -278,7 +279,8 @@ class Leases:
             raise ReportedFailure(Report(text, classes=outcome.classes))
         if outcome.end is End.POSTPONED:
             raise ReportedFailure(Report(text, retry_after_ms=_POSTPONED_MS, snooze=True))
-        raise ReportedFailure(Report("the Celery worker has returned the task", retry_after_ms=1, snooze=True))
+        text = "the Celery worker has returned the task"
+        raise ReportedFailure(Report(text, classes=(RETURNED_CLASS,), retry_after_ms=1, snooze=True))
 
     async def _cancel(self, context: Context) -> None:
         """Cancels the handler's own execution below level 6. That may interrupt this call, which has then succeeded."""

@@ -8,11 +8,26 @@ from dataclasses import dataclass
 
 from raftsched.model import levels, suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
-from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, jittered_ms
+from raftsched.model.retry import (
+    OUTCOME_UNKNOWN_CLASS,
+    RETURNED_CLASS,
+    RUN_TIMEOUT_CLASS,
+    backoffs_ms,
+    is_retryable,
+    jittered_ms,
+)
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import at_most_once, attempts, borrowing, completions, healthy_runs, run_times
+from raftsched.state.rules.executions import (
+    at_most_once,
+    attempts,
+    borrowing,
+    completions,
+    healthy_runs,
+    retries,
+    run_times,
+)
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.metrics import stored_counts
@@ -160,6 +175,10 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         first_began_ms,
         _error_of(execution_row),
     )
+    if RETURNED_CLASS in failure.classes and context.level >= levels.HANDOVERS:
+        # Only the owner of the job's shard would fire it. If that node has died, later jobs would overtake it.
+        retries.leave_backoff(context, execution_key, context.executions.get(execution_key) or execution_row)
+        retries.make_retries_ready(context, [keys.unpack_id(execution_key)])
 
 
 def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
