@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
@@ -31,7 +31,7 @@ from raftsched.state.rules.executions import (
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE, is_in
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.metrics import event_counters
-from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import ExecutionBatch
@@ -127,13 +127,8 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
     is_failure = ~is_snooze
     for at in np.array(report.cancels)[positions].nonzero()[0].tolist() if True in report.cancels else ():
         if not cancelling.has_open_family(context, execution_key := keys.pack_id(leased.ids.item(at))):
-            is_failure[at], failure = False, failure_of(at)
-            is_wanted = not leased.causes[at] & rows.CANCEL_REQUESTED
-            if failure.retry_after_ms and is_wanted and context.level >= levels.HANDOVERS:
-                context.circuit_rules.on_snoozes(context, leased.part(at, at + 1))
-                failures.hand_over(context, execution_key, leased.row(at), failure)
-            else:
-                failures.end_as_cancelled(context, execution_key, leased.row(at), failure)
+            failures.cancel_by_report(context, execution_key, leased.row(at), failure_of(at))
+            is_failure[at] = False
     if failed := positions[is_failure].tolist():
         ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(is_failure)
         batch_failures.fail(

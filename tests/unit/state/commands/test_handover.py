@@ -9,9 +9,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RETURNED_CLASS
 from raftsched.state.results import Leased
-from tests.unit.state.commands.test_evict import survivors
 from tests.unit.state.support.absences import states
 from tests.unit.state.support.machines import Node
+from tests.unit.state.support.retention import kept
 
 
 def hand_over(node: Node, leased: Leased, count: int = 1) -> None:
@@ -36,7 +36,10 @@ def test_it_is_cancelled_when_its_retry_is_due_and_an_ordinary_retry_is_not(node
     assert states(node, [1, 2]) == ["CANCELLED", "PENDING"]
     assert (node.execution(1).error, node.execution(1).failures) == ("down", 1)
     assert node.table("dead_letters") == []
-    assert survivors(node) == [2]
+    node.advance(10)
+    node.do(command_pb2.Evict(limit=10, executions=10, value_bytes=1_000, min_age_ms=10))
+    assert kept(node) == [2]
+    node.check()
 
 
 def test_it_begins_no_streak(node: Node) -> None:

@@ -292,12 +292,22 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
     end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
 
 
-def hand_over(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def cancel_by_report(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """Applies a failure with `cancels`."""
+    is_wanted = not execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
+    if failure.retry_after_ms and is_wanted and context.level >= levels.HANDOVERS:
+        _hand_over(context, execution_key, execution_row, failure)
+    else:
+        end_as_cancelled(context, execution_key, execution_row, failure)
+
+
+def _hand_over(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Fails an attempt whose worker has sent the retry as another job, which is due after `failure.retry_after_ms`.
 
     Until then the execution is FAILED, so that it shows like any failure that waits for its retry. retries.py then
     cancels it. The failure counts in no circuit: the worker has its own backoff, which a pace would only disturb.
     """
+    context.circuit_rules.on_snoozes(context, ExecutionBatch.of_rows([execution_key], [execution_row]))
     context.queues.count(Flow.FAILED, context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).queue, 1)
     _record(context, execution_key, execution_row, outcome_of(failure.classes), failure)
     failed = rows.changed_execution(

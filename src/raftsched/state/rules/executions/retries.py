@@ -42,7 +42,7 @@ def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: by
 def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) -> None:
     """Returns one or more executions to the ready queue, because their backoff has ended.
 
-    Those that were handed over (`hand_over` in failures.py) are cancelled instead.
+    Those that were handed over (failures.py) are cancelled instead.
     """
     waiting = context.executions.read(np.sort(arrays.ints(executions)))
     if np.count_nonzero(is_in(waiting, RETRY)) < len(waiting):
