@@ -52,7 +52,7 @@ def explain_task(ctx: ExplainContext, namespace: str, task_id: str) -> list[Expl
     return [make_explanation(_ERROR_REASONS[state], summary, error=error)]
 
 
-def explain_namesake(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
+def explain_task_named_like(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
     """Returns [] unless the job's name is also the id of a task with a stored state."""
     found = explain_task(ctx, job.profile.namespace, job.row.name)
     for fact in found:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.backfills import explain_backfill
-from raftsched.api.explain.celery_states import explain_namesake, explain_task, explain_task_of
+from raftsched.api.explain.celery_states import explain_task, explain_task_named_like, explain_task_of
 from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.job_keys import explain_sends
@@ -126,8 +126,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 found = explain_job(ctx, job) + [one for old in earlier for one in explain_unfinished(ctx, old)]
                 found += [one for old in earlier for one in explain_backfill(ctx, old)]
                 found = _with_subject(found, job.id, job.profile.queue) + explain_sends(ctx, job)
-                namesake = explain_namesake(ctx, job) if request.HasField("job_name") else []
-                return found + explain_task_of(ctx, job) + namesake
+                of_name = explain_task_named_like(ctx, job) if request.HasField("job_name") else []
+                return found + explain_task_of(ctx, job) + of_name
             recorded = [old for old in earlier if has_records(ctx, old, period)]
             # If the job with the name was created after the period began and has no run in it, the question is probably
             # about the earlier jobs with that name. Explain those first.
