@@ -10,6 +10,7 @@ because Python 3.11.4 and earlier get that wrong.
 """
 
 import re
+from collections.abc import Sequence
 from functools import lru_cache
 
 # Only this much of a line is read, and only so many of the last lines of an output.
@@ -37,8 +38,10 @@ _ERROR_MESSAGE = re.compile(
 )
 # Matches more than _ERROR_MESSAGE: whatever tells a program's complaint from its progress and warnings.
 TROUBLE = re.compile(
-    r"error|fatal|fail|denied|refused|cannot|can't|could not|unable|timed out|no such|no space|not found",
-    re.IGNORECASE | re.ASCII,
+    r"""(?<!\b0[ ]) (?<!\bno[ ]) (?<!-) (?:error|fail) (?!\w*[:=][ ]?0\b) | fatal | denied | refused | unable | killed
+    | abort | segmentation | cannot | can't | could[ ]not | couldn't | timed[ ]out | no[ ]such | no[ ]space
+    | not[ ]found""",
+    _FLAGS | re.IGNORECASE,
 )
 _GO_PANIC = ("panic: ", "fatal error: ")
 _GRPC_STATUS = "\tstatus = StatusCode."
@@ -126,6 +129,12 @@ def _telling_line(output: str) -> str:
         return lines[-1].lstrip(_BLANKS)
     last = [line for line in lines if not _TRAILER.match(line)][: -_LAST_LINES - 1 : -1]
     return next(filter(_ERROR_MESSAGE.search, last), last[0] if last else lines[-1].lstrip(_BLANKS))
+
+
+def worst_line(lines: Sequence[str]) -> int:
+    """Returns the position of the last line that reads most like an error, or else of the last line."""
+    ranks = [(bool(TROUBLE.search(line)), bool(_ERROR_MESSAGE.search(line)), at) for at, line in enumerate(lines)]
+    return max(ranks, default=(False, False, -1))[2]
 
 
 @lru_cache(maxsize=1_024)

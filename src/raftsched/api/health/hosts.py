@@ -6,7 +6,7 @@ from raftsched.api.alerts.details import read_details
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alerts import ms_of
-from raftsched.model.error_patterns import TROUBLE, without_values
+from raftsched.model.error_patterns import TROUBLE, without_values, worst_line
 from raftsched.model.phrases import hosts_phrase
 from raftsched.state.queries.hosts import Host
 from raftsched.store.environment import View
@@ -60,4 +60,4 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
 
 def _cause(warning: str) -> str:
     lines = warning.split("\n")
-    return next(filter(TROUBLE.search, reversed(lines)), lines[-1])
+    return lines[worst_line(lines)]

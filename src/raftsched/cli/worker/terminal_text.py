@@ -2,7 +2,7 @@
 
 import re
 
-from raftsched.model.error_patterns import TROUBLE
+from raftsched.model.error_patterns import worst_line
 
 # The escape sequences of ECMA-48: control sequences such as colours, operating system commands such as titles and
 # links, and the short ones. The first two may be cut off by the end of the text.
@@ -22,7 +22,7 @@ def plain_text(text: str) -> str:
 def telling_part(text: str, most_characters: int) -> str:
     """Shortens plain text to the lines around the last one that sounds like an error, or else to the last lines."""
     lines = [line for line in map(str.strip, _CONTROL.sub("", text).split("\n")) if line]
-    first = next((at for at in reversed(range(len(lines))) if TROUBLE.search(lines[at])), len(lines) - 1)
+    first = worst_line(lines)
     part = "\n".join(lines[first:])
     for line in reversed(lines[:first]):
         if len(line) + len(part) >= most_characters:

@@ -26,6 +26,7 @@ def test_plain_text(written: str, plain: str) -> None:
     [
         ("a\n\n  b\0\n", "a\nb"),
         ("the first line\nsecond\nthird\n", "second\nthird"),
+        ("Killed\nuploaded a\nhad 0 errors\n", "Killed\nuploaded a\nh…"),
         ("begun\nerror: full\ncleaning up\ndone\n", "error: full\ncleanin…"),
     ],
 )

@@ -40,13 +40,13 @@ def line(node: Node, handler: str = "shell.run") -> int:
 def test_a_line_has_one_alert_until_it_runs_cleanly(node: Node) -> None:
     channel = alert_pb2.AlertChannel(name="ops", email="ops@example.com", cluster_alarms=True)
     session = line(node)
-    first = run_next(node, session, "an earlier error")
+    first = run_next(node, session, f"{DUMP_FAILED} 17")
     node.do(alerting_pb2.PutAlertChannel(channel=channel))
     node.drop_memory()
-    latest = run_next(node, session, DUMP_FAILED)
+    latest = run_next(node, session, f"{DUMP_FAILED} 18")
     warn(node, first, "a late copy")
     (alert,) = node.machine.alerts.open.values()
-    assert (alert.job_name, alert.execution_id, alert.error) == ("db1/dump", latest.executions[0], DUMP_FAILED)
+    assert (alert.job_name, alert.execution_id, alert.error[-2:]) == ("db1/dump", latest.executions[0], "18")
     assert len([*alert_rows.scan(node.machine.view(), alert_rows.deliveries_of("ops"))]) == 1
     run_next(node, session)
     warn(node, latest, "a late copy")
@@ -60,6 +60,16 @@ def test_an_error_after_chatter_is_sent_once_more(node: Node, error: str) -> Non
     for text in (f"{CHATTER}\ntook 12 s", f"{CHATTER}\ntook 7 s", *[f"{CHATTER}\n{error}"] * 2, CHATTER, ""):
         run_next(node, session, text)
     assert alert_events(node) == ["+1", "+1", "-1"]
+
+
+def test_varying_chatter_is_sent_twice_and_hides_no_error(node: Node) -> None:
+    session = line(node)
+    for text in ["done, 0 errors", "+ curl --fail", "failed=0"] * 2:
+        run_next(node, session, text)
+    assert alert_events(node) == ["+1"] * 2
+    for _ in range(2):
+        run_next(node, session, f"{DUMP_FAILED}\ndone, 0 errors")
+    assert alert_events(node) == ["+1"] * 3
 
 
 @pytest.mark.parametrize("kind", alerts.FAILURE_KINDS)

@@ -32,8 +32,7 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         return
     if alert := book.warnings.get(packed_job):
         if alert.execution_id < note.execution_id:
-            update = lifecycle.escalate if _may_be_worse(note.warning, alert.error) else lifecycle.set_execution
-            update(context, alert, note.execution_id, note.warning)
+            _update(context, alert, note)
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
         alert.namespace, alert.queue, alert.handler = source
@@ -42,10 +41,19 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         lifecycle.raise_alarm(context, alert)
 
 
-def _may_be_worse(warning: str, earlier: str) -> bool:
-    """Whether a new kind of line follows what was no error. That line may be in any language, or only say "Killed"."""
-    new, known = ({*map(without_values, text[: alerts.ERROR_MAX_LENGTH].split("\n"))} for text in (warning, earlier))
-    return not TROUBLE.search(earlier) and not new <= known
+def _update(context: ApplyContext, alert: alert_pb2.Alert, note: worker_pb2.Note) -> None:
+    """Notifies again of a new line that sounds like an error.
+
+    Any other new line may be an error in another language, or just varying chatter. So it notifies only once, which
+    `since_time` records.
+    """
+    known = {*map(without_values, alert.error.split("\n"))}
+    new = [line for line in note.warning[: alerts.ERROR_MAX_LENGTH].split("\n") if without_values(line) not in known]
+    if any(map(TROUBLE.search, new)) or (new and not alert.HasField("since_time")):
+        alert.since_time.CopyFrom(alerts.to_timestamp(context.now_ms))
+        lifecycle.escalate(context, alert, note.execution_id, note.warning)
+    else:
+        lifecycle.set_execution(context, alert, note.execution_id, note.warning)
 
 
 def resolve_cleared(context: ApplyContext) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from raftsched.model import levels
+from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, SHELL_HANDLER
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -137,18 +138,33 @@ def skip_stale_runs(context: ApplyContext, heads: JobHeads, due_ms: Ints, chosen
 
 
 def _is_stale(context: ApplyContext, execution_row: bytes, next_due_ms: int) -> bool:
-    """Whether a waiting run has expired, or is a tick without a worker that will expire before `next_due_ms`.
-
-    That time is 0 if it is unknown. No tick can stand in for a trigger, which may have a payload of its own.
-    """
+    """Whether a waiting run has expired, or has no worker and will expire before `next_due_ms` (0: unknown)."""
+    if has_expired(context, execution_row):
+        return True
     settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     namespace, queue, handler = settings.source
-    is_served = any(one.takes(handler, namespace) for one in context.worker_groups.serving(queue))
-    is_trigger = rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_TRIGGER
-    wait_ms = 0 if is_served or is_trigger else max((next_due_ms or keys.MAX_MS) - 1 - context.now_ms, 0)
-    scheduled_for_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) - wait_ms
-    has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
-    return not has_begun and has_passed(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
+    deadline_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) + settings.start_deadline_ms
+    return (
+        deadline_ms < (next_due_ms or keys.MAX_MS)
+        and _is_replaceable(context, settings, execution_row)
+        and not any(one.takes(handler, namespace) for one in context.worker_groups.serving(queue))
+    )
+
+
+def _is_replaceable(context: ApplyContext, settings: Profile, execution_row: bytes) -> bool:
+    """Whether it is an unstarted tick of a crontab line, for which a later tick is just as good.
+
+    A trigger may have its own payload. `max_runs` and dependents would count the replaced run, and another catch-up
+    policy may skip the later tick. Other jobs need the long wait of their run, which raises the queue's alarm.
+    """
+    is_tick = rows.cause_of(execution_row) in (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+    if not (is_tick and settings.start_deadline_ms and settings.fires_latest_only) or settings.message.max_runs:
+        return False
+    packed_job = execution_row[rows.EXECUTION_JOB]
+    if any(execution_row[rows.EXECUTION_ATTEMPT]) or settings.source.handler != SHELL_HANDLER:
+        return False
+    (job_row,) = job_table.get_all(context.writer, [packed_job])
+    return CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels and not _has_downstreams(context, packed_job)
 
 
 def _has_downstreams(context: ApplyContext, packed_job: bytes) -> bool:

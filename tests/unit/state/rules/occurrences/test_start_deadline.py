@@ -1,5 +1,7 @@
 """Start deadlines: an occurrence that no worker has leased in time never starts."""
 
+from typing import Any
+
 import pytest
 
 from raftsched.internal.v1 import command_pb2
@@ -12,6 +14,7 @@ from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, PENDING, RUN
 pytestmark = on_both_paths
 
 DEADLINE = execution_pb2.SKIP_REASON_START_DEADLINE
+LINE: dict[str, Any] = {"handler": "shell.run", "labels": {"crontab.source": "root"}}
 LATE = 10_000
 
 
@@ -30,7 +33,7 @@ def test_an_execution_that_no_worker_leases_is_recorded_as_skipped(node: Node) -
 
 @pytest.mark.parametrize("every_min", [1, 4, 7, 10])
 def test_a_run_always_waits_for_a_worker_that_is_away(node: Node, every_min: int) -> None:
-    (job,) = node.create(every_ms=every_min * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS)
+    (job,) = node.create(every_ms=every_min * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS, **LINE)
     for _ in range(25):
         node.fire()
         node.tick()
@@ -39,8 +42,25 @@ def test_a_run_always_waits_for_a_worker_that_is_away(node: Node, every_min: int
     node.check()
 
 
+@pytest.mark.parametrize("settings", [{}, LINE | {"max_runs": 3}, LINE | {"catch_up": job_pb2.CATCH_UP_POLICY_NONE}])
+def test_any_other_run_waits_until_its_deadline(node: Node, settings: dict[str, Any]) -> None:
+    (job,) = node.create(every_ms=7 * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS, **settings)
+    node.fire()
+    node.advance(7 * MINUTE_MS)
+    node.fire()
+    assert [(one.scheduled_for_ms, one.status) for one in node.executions_of(job)] == [(START_MS, PENDING)]
+
+
+def test_a_run_that_expires_with_a_tick_causes_no_overlap(node: Node) -> None:
+    node.create(every_ms=MINUTE_MS, start_deadline_ms=MINUTE_MS)
+    node.fire()
+    node.advance(MINUTE_MS)
+    node.fire()
+    assert node.lease(node.open_session()).scheduled_for_ms == (START_MS + MINUTE_MS,)
+
+
 def test_no_tick_takes_the_place_of_a_trigger(node: Node) -> None:
-    (job,) = node.create(due_ms=START_MS + MINUTE_MS, every_ms=10 * MINUTE_MS, start_deadline_ms=9 * MINUTE_MS)
+    (job,) = node.create(due_ms=START_MS + MINUTE_MS, every_ms=10 * MINUTE_MS, start_deadline_ms=9 * MINUTE_MS, **LINE)
     node.do(command_pb2.TriggerJob(job=job))
     node.advance(MINUTE_MS)
     node.fire()
@@ -48,7 +68,7 @@ def test_no_tick_takes_the_place_of_a_trigger(node: Node) -> None:
 
 
 def test_a_run_keeps_its_place_among_a_workers_backlog_until_its_deadline(node: Node) -> None:
-    (job,) = node.create(every_ms=7 * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS)
+    (job,) = node.create(every_ms=7 * MINUTE_MS, start_deadline_ms=10 * MINUTE_MS, **LINE)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     node.fire()
     node.advance(7 * MINUTE_MS)
