@@ -198,6 +198,8 @@ class Execution:
     # The last reported progress, which the next attempt receives.
     progress: bytes | None = None
     is_cancel_requested: bool = False
+    # If its worker has sent the retry as another job: when that is due.
+    handed_over_until_ms: int | None = None
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False

@@ -5,8 +5,9 @@
 Each method specifies the effect of one call. A method returns False if the call must be refused.
 """
 
+import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -14,6 +15,8 @@ from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Backfill, Execution, Job, has_schedule, ms
 
 MISSED_AFTER_MS = 1_000
+# The delay of the retry that a worker sends as another job.
+HANDOVER_MS = 20_000
 # A pseudo outcome. Successes that are reported together count as finished only after downstreams have received them
 # all.
 _FINISHED = "finished"
@@ -340,7 +343,7 @@ class Model:
         execution.attempts += 1
 
     def report(self, executions: list[Execution], outcome: str) -> None:
-        """Records a worker's report. `outcome` is "success", "failure", "permanent failure" or "release"."""
+        """Records a worker's report: "success", "failure", "permanent failure", "handover" or "release"."""
         # Downstreams receive the successes of one-off jobs first.
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
             # The model's workers make no claims, so each lease of a job that starts at most once has begun.
@@ -351,6 +354,8 @@ class Model:
                 self._end(one, "SUCCEEDED")
             elif one.is_cancel_requested:
                 self._end(one, "CANCELLED")
+            elif outcome == "handover":
+                one.state, one.handed_over_until_ms = "WAITING", self.now_ms + HANDOVER_MS
             elif one.is_released or (may_retry and one.failures < one.spec.retry.max_attempts):
                 one.state = "WAITING"
             else:
@@ -358,6 +363,11 @@ class Model:
         self._notifications += [
             Notification(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"
         ]
+
+    def end_handovers(self, may_end: Callable[[Execution], bool]) -> None:
+        for one in sorted(self.executions(), key=lambda one: one.id):
+            if one.state == "WAITING" and (one.handed_over_until_ms or math.inf) <= self.now_ms and may_end(one):
+                self._end(one, "CANCELLED")
 
     def expire(self) -> None:
         """Skips the occurrences that have missed their start deadline, in the order of these deadlines."""

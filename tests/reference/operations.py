@@ -16,6 +16,7 @@ from raftsched.store import id_columns
 from tests.reference import comparison, key_calls, outages, rules, searches, tree_calls
 from tests.reference.deployments import Key, Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
+from tests.reference.model import HANDOVER_MS
 from tests.reference.node import READY_ENOUGH
 from tests.reference.specs import CALENDAR, LABELS, WORKFLOW_NAMES, Specs, calendar_of, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
@@ -482,6 +483,8 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
         outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
     ids = [one.id for one in executions]
+    if outcome == "permanent failure" and ids[0] % 3 == 0 and not any(one.family.spawns for one in executions):
+        outcome = "handover"
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
     if step.rng.random() < 0.6:
         _report_progress(world, step, executions)
@@ -506,7 +509,9 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
             failure.snooze, failure.retry_after_ms = True, 1
             failure.error_classes.append(snooze_class)
         else:
-            failure.error, failure.permanent = "no such host", outcome == "permanent failure"
+            failure.error, failure.permanent = "no such host", outcome in ("permanent failure", "handover")
+            if outcome == "handover":
+                failure.cancels, failure.retry_after_ms = True, HANDOVER_MS
     was_open = {
         one: outages.has_open_breaker(world, one)
         for one in executions

@@ -20,6 +20,7 @@ from raftsched.model.retry import CIRCUIT_OPEN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.occurrences import has_missed_deadline
+from raftsched.store import rows
 from raftsched.store.environment import level_of
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.v1 import job_pb2
@@ -108,6 +109,12 @@ def _awaiting_retry(
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
         )
+    if row.flags & rows.HANDED_OVER:
+        summary = f"{subject} failed: {error_line(row.error)}"
+        remedy = f"its worker has sent the retry as another job, which is due {when}"
+        return make_explanation(
+            "BACKOFF", summary, remedy, until_ms=row.changed_ms, error=row.error, error_class=_error_class(ctx, record)
+        )
     return make_explanation(
         "BACKOFF",
         f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
@@ -131,6 +138,9 @@ def _cancelled(
     ctx: ExplainContext, record: ExecutionRecord, settings: command_pb2.Profile, subject: str
 ) -> Explanation:
     row = record.row
+    if row.flags & rows.HANDED_OVER:
+        summary = f"{subject} failed, and its worker has sent the retry as another job: {error_line(row.error)}"
+        return make_explanation("CANCELLED", summary, error=row.error, error_class=_error_class(ctx, record))
     if has_missed_deadline(ctx.view, row):
         deadline = format_duration(settings.start_deadline_ms)
         return make_explanation(
