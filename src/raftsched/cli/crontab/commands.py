@@ -144,8 +144,8 @@ def import_crontab(
     A job is named QUEUE/PROGRAM, such as db1/pg_dump, or by a comment `# name: backup` above its line. It keeps its id,
     history and pause when its line is edited. Each refused line is reported with its reason, and the other lines are
     registered. A repeated import registers only new lines. With --sync an empty file is refused, and a file with only a
-    comment cancels all jobs that were imported from it to this queue. An omitted option keeps the value that the
-    existing jobs have, for new lines too; see --reset.
+    comment cancels all jobs that were imported from it to this queue. An omitted option keeps its value: an existing
+    line keeps its job's, and a new line gets that of the earlier imports; see --reset.
 
     The exit code is 1 if a line was refused or --sync left a job that has no line. Without --sync, it is also 1 if no
     line was accepted, or if an existing job differs from its line or from the options.

@@ -89,7 +89,7 @@ def plan_import(
         own_options = kept.of_line(own)
         own_line = line.with_options(own_options)
         spec = spec_of_line(own_line, names[position], own_options, own.spec if own else None, was)
-        plan.planned.append(PlannedJob(own_line, spec, own, was))
+        plan.planned.append(PlannedJob(own_line, kept.with_record(spec, own, is_sync=may_rename), own, was))
     plan.notes += kept.notes()
     _warn_of_lost_jobs(plan, [traits[at] for at, job in enumerate(jobs) if job.is_paused and at not in matched])
     return plan

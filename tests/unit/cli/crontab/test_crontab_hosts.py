@@ -123,6 +123,54 @@ def test_a_line_keeps_its_own_user_and_a_new_line_gets_the_most_common(site: Sit
     assert site.users() == [None] * 4
 
 
+@pytest.mark.parametrize("sync", [[], ["--sync"]])
+def test_a_new_line_inherits_the_options_but_no_setting_made_by_hand(site: Site, sync: list[str]) -> None:
+    site.load("@daily a", "--user=ann", "--max-attempts=2", "--jitter=90s", "--start-deadline=0s", "--no-at-most-once")
+    payload = json.loads(site.jobs()["db1/a"].payload) | {"user": "root"}
+    by_hand = {"run_timeout": timedelta(seconds=2), "overlap": OverlapPolicy.REPLACE, "retry": {"max_attempts": 5}}
+    site.client.update("db1/a", payload=payload, **by_hand)
+    assert outcomes(site.load("@daily a\n@daily b", *sync)) == {1: "unchanged", 2: "registered"}
+    old, new = site.jobs().values()
+    assert (old.run_timeout, old.overlap, old.retry.max_attempts) == (timedelta(seconds=2), "REPLACE", 5)
+    assert (new.run_timeout, new.overlap, new.retry.max_attempts) == (None, "SKIP", 2)
+    assert (new.jitter, new.start_deadline, new.at_most_once) == (timedelta(seconds=90), None, False)
+    assert site.users() == ["root", "ann"]
+    site.load("@daily a", "--sync", "--reset=jitter")
+    site.load("@daily a\n@daily c", *sync)
+    assert not site.jobs()["db1/c"].jitter
+
+
+def test_the_time_zone_is_kept_while_every_line_is_under_cron_tz(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TZ", "America/Lima")
+    site.load("CRON_TZ=Asia/Tokyo\n@daily a", "--tz=Europe/Berlin")
+    for text in ("CRON_TZ=Asia/Tokyo\n@hourly a", "@hourly a\n@daily b"):
+        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync")
+    assert [job.time_zone for job in site.jobs().values()] == ["Europe/Berlin"] * 2
+
+
+def test_a_job_without_recorded_options_is_unchanged_and_passes_on_its_user(site: Site) -> None:
+    site.load("@daily a", "--user=ann")
+    labels = {key: value for key, value in site.jobs()["db1/a"].labels.items() if ".option." not in key}
+    site.client.update("db1/a", labels=labels, run_timeout=timedelta(seconds=2))
+    file = site.directory / "jobs.yaml"
+    assert outcomes(site.load("@daily a\n@daily b", f"--write={file}")) == {1: "unchanged", 2: "registered"}
+    assert {one["outcome"] for one in site.cli.document("apply", str(file), "--prune")["results"]} == {"UNCHANGED"}
+    site.load("@daily a\n@daily b\n@daily c", "--sync")
+    assert site.users() == ["ann"] * 3
+    assert [job.run_timeout for job in site.jobs().values()] == [timedelta(seconds=2), None, None]
+
+
+@pytest.mark.parametrize("options", [[], ["--user=root"]])
+def test_an_outdated_or_unreadable_label_gives_no_new_line_to_root(site: Site, options: list[str]) -> None:
+    site.load("@daily a", *options)
+    job = site.jobs()["db1/a"]
+    # Release 0.6.0 changes the user, and leaves the labels as they are.
+    payload = json.loads(job.payload) | {"user": "ann"}
+    site.client.update(job.id, payload=payload, labels={**job.labels, "crontab.option.jitter": "soon"})
+    site.load("@daily a\n@daily b", "--sync")
+    assert site.users() == ["ann"] * 2
+
+
 def test_an_emptied_crontab_keeps_the_user_that_it_had_last(site: Site) -> None:
     site.load("@daily a\n@daily b\n@daily c", "--user=root")
     site.load("@daily a", "--sync", "--user=nobody")
