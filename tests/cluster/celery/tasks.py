@@ -210,13 +210,14 @@ def compute(self: Task, name: str, steps: int, holds: bool = True) -> str:
 
 
 @shared_task(name="shop.report", bind=True)
-def report(self: Task, name: str, size: int = 0) -> None:
+def report(self: Task, name: str, size: int = 0, pauses: bool = True) -> None:
     """Reports progress until it is killed, and once more after that."""
     try:
         _start(name)
         while True:
             self.update_state(state="PROGRESS")
-            time.sleep(0.001)
+            if pauses:
+                time.sleep(0.001)
     finally:
         self.update_state(state="PROGRESS", meta="x" * size)
 

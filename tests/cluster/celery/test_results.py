@@ -50,6 +50,10 @@ def test_progress_arrives_under_gevent_and_with_rpc(new_shop: NewShop, node: Clu
     shop = new_shop(node, result_backend="rpc://", task_track_started=True)
     shop.start_worker("--pool=gevent")
     check_progress(shop)
+    # A tight loop's states are deferred after half a second, and it must still yield to its time limit.
+    looping = shop.call("report", "tight", 0, False).apply_async(time_limit=1.5)
+    with pytest.raises(exceptions.TimeLimitExceeded):
+        looping.get(DEADLINE_S)
 
 
 @pytest.mark.soak

@@ -53,6 +53,8 @@ class Progress:
         is_too_fast = not self._burst_s and store.inline_value(put.value) is not None
         if is_too_fast or self._deferred.has_outage or not self._call(partial(self._write, put)):
             self._defer(put)
+            # Under gevent, a write would have let other tasks, time limits and revokes run.
+            time.sleep(0)
         self._returned_s = time.monotonic()
 
     def flush(self) -> None:
