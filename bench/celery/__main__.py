@@ -9,6 +9,7 @@ Cases, whose settings the options override:
 * work-stored: those tasks with a prefetch multiplier of 1, and with their results stored in the broker.
 * senders: 20 processes call `delay` in a loop, and there are no workers.
 * one-sender: the same with one process.
+* update-state: one task calls `update_state` every 50 ms.
 
 The exit code is 1 if a run gave no figure, if a task was lost or ran twice, or if a ratio is below its `aim`.
 
@@ -19,7 +20,7 @@ Output fields, for each case:
 * per_s: the tasks that ran, or the sends that were accepted, in a second.
 * cpu_us: the CPU time for each task, of the workers or senders with their child processes, and of all the broker's
   nodes.
-* latency_ms: the duration of `delay`.
+* latency_ms: the duration of `delay` or `update_state`.
 * lost, ran_twice: accepted tasks that the broker lacks or that never ran, and tasks that ran more than once. Beside the
   medians, these are sums.
 """
@@ -36,14 +37,14 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from bench.celery.brokers import BROKERS, running_broker
-from bench.celery.measure import Load, measure_drain, measure_sends
+from bench.celery.measure import Load, measure_drain, measure_reports, measure_sends
 from bench.compare.packages import CannotInstall
 from bench.fleet.meter import NoFigure
 from bench.support.machine import describe_run
 
 
 class Case(NamedTuple):
-    """A load without senders is a drain. `aim` is the lowest ratio that the case should reach."""
+    """A load without senders or reports is a drain. `aim` is the lowest ratio that the case should reach."""
 
     load: Load
     aim: float = 0.0
@@ -56,6 +57,7 @@ CASES = {
     "work-stored": Case(replace(_WORK, prefetch_multiplier=1, stores_results=True), aim=0.9),
     "senders": Case(Load(senders=20)),
     "one-sender": Case(Load(senders=1)),
+    "update-state": Case(Load(reports=200)),
 }
 _FAULTS = ("lost", "ran_twice")
 
@@ -79,6 +81,7 @@ def parse() -> argparse.Namespace:
         "backlog": "tasks to drain",
         "senders": "processes that send",
         "send_s": "time for which senders are measured",
+        "reports": "calls of update_state to measure",
     }.items():
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(getattr(Load(), name)), help=meaning)
     parser.add_argument("--data", type=Path, help="put each run's data and logs below this directory")
@@ -96,6 +99,7 @@ def parse() -> argparse.Namespace:
 def load_of(case: str, arguments: argparse.Namespace) -> Load:
     usual = CASES[case].load
     given = {one.name: value for one in fields(Load) if (value := getattr(arguments, one.name)) is not None}
+    given["reports"] = usual.reports and given.get("reports", usual.reports)
     return replace(usual, **given) if usual.senders else replace(usual, **given | {"senders": 0})
 
 
@@ -104,6 +108,8 @@ def measure(name: str, load: Load, data: Path | None) -> dict[str, Any]:
         tempfile.TemporaryDirectory(prefix="raftsched-celery-", dir=data) as directory,
         running_broker(name, load.nodes, Path(directory)) as broker,
     ):
+        if load.reports:
+            return measure_reports(broker, load.reports, Path(directory))
         if load.senders:
             return measure_sends(broker, load.senders, load.send_s, Path(directory))
         return measure_drain(broker, load, Path(directory))

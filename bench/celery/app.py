@@ -12,12 +12,14 @@ import sys
 import time
 from collections.abc import Iterable
 
-from celery import Celery
+from celery import Celery, current_task
 
 _RECORD = struct.Struct("qq")
 _RECORDS = os.open(os.environ["BENCH_RECORDS"], os.O_WRONLY | os.O_APPEND)
 _WORKER = int(os.environ.get("BENCH_WORKER", "0"))
 _TASK_S = float(os.environ.get("BENCH_TASK_MS", "0")) / 1_000
+_REPORTS = int(os.environ.get("BENCH_REPORTS", "0"))
+_REPORT_PAUSE_S = 0.05
 
 app = Celery("bench", broker=os.environ["BENCH_URL"])
 app.conf.task_acks_late = bool(os.environ.get("BENCH_ACKS_LATE"))
@@ -31,6 +33,11 @@ else:
 def record(number: int) -> None:
     if _TASK_S:
         time.sleep(_TASK_S)
+    for step in range(_REPORTS):
+        began_ns = time.perf_counter_ns()
+        current_task.update_state(state="PROGRESS", meta={"step": step})
+        os.write(_RECORDS, _RECORD.pack(_WORKER, time.perf_counter_ns() - began_ns))
+        time.sleep(_REPORT_PAUSE_S)
     os.write(_RECORDS, _RECORD.pack(_WORKER, number))
 
 

@@ -20,7 +20,7 @@ from tests.cluster.processes import Process
 from tests.waiting import until
 
 _APP = "bench.celery.app"
-# The number of the sender or worker, and then a send's duration in nanoseconds or a task's number.
+# The number of the sender or worker, and then a call's duration in nanoseconds or a task's number.
 _RECORD = np.dtype([("source", np.int64), ("value", np.int64)])
 _FILLING_SENDERS = 8
 _WARM_UP_S = 1.0
@@ -44,6 +44,7 @@ class Load:
     backlog: int = 4_000
     senders: int = 0
     send_s: float = 4.0
+    reports: int = 0
 
 
 class Group:
@@ -120,6 +121,16 @@ def measure_sends(broker: Broker, senders: int, seconds: float, directory: Path)
         accepted = group.count()
     latency_ms = percentiles_ms((records["value"] / 1e6).tolist())
     return {**figures, "latency_ms": latency_ms, "lost": max(0, accepted - broker.unfinished())}
+
+
+def measure_reports(broker: Broker, reports: int, directory: Path) -> dict[str, Any]:
+    """Measures one task that calls `update_state` this often, with pauses in between."""
+    with _group("sender", broker, directory) as senders, _group("worker", broker, directory) as group:
+        senders.start(_APP, 1, 1, BENCH_RESULTS="1")
+        group.start("celery", f"--app={_APP}", "worker", "-c1", BENCH_RESULTS="1", BENCH_REPORTS=str(2 * reports))
+        group.wait(lambda: group.count() > 0, "the task has started")
+        figures, records = group.measure(lambda: group.wait(lambda: group.count() > reports, "the task has reported"))
+    return {**figures, "latency_ms": percentiles_ms((records["value"] / 1e6).tolist())}
 
 
 def measure_drain(broker: Broker, load: Load, directory: Path) -> dict[str, Any]:
