@@ -483,7 +483,8 @@ def _report(world: World, step: Step, executions: list[Execution], outcome: str 
         outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
     ids = [one.id for one in executions]
-    if outcome == "permanent failure" and ids[0] % 3 == 0 and not any(one.family.spawns for one in executions):
+    # The cluster ignores `cancels` for a parent.
+    if outcome == "permanent failure" and ids[0] % 3 == 0 and not any(one.family.is_used for one in executions):
         outcome = "handover"
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
     if step.rng.random() < 0.6:

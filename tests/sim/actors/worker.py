@@ -569,6 +569,8 @@ class SimWorker:
             result.succeeded, result.error_class = False, "sim.Error"
         if result.succeeded:
             result.returned = result_of(leased.execution, leased.token)
+        if result.cancels:
+            self._ledger.cancels_asked.add(leased.execution)
         self._end_run(leased, succeeded=result.succeeded, snoozed=result.snoozes)
         self._report_soon(result)
         self._run_more()

@@ -1,5 +1,6 @@
 """The states that a running task reports, on a real node. The test's thread runs the task, and decides the races."""
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -114,7 +115,7 @@ def test_a_tight_loop_stores_its_last_state_but_not_over_a_later_one(
         update_keys(*args, **options)
 
     monkeypatch.setattr(Broker, "update_keys", slowly)
-    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: clock_s[0]))
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: clock_s[0], sleep=time.sleep))
 
     def body(task: Any) -> None:
         with thread_paused(app):
