@@ -45,7 +45,7 @@ async def test_a_caller_that_is_refused_a_name_finds_the_owning_job_at_any_node(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The client uses the nodes round-robin, here starting with the first.
-    monkeypatch.setattr("random.randrange", lambda _nodes: 0)
+    monkeypatch.setattr("raftsched.client.transport.chance.randrange", lambda _nodes: 0)
     job = job_pb2.Job(handler="h", name="nightly", run_at=Timestamp(seconds=START_MS // 1000))
     async with another_node(api.core) as behind, Client([api.address, behind.address]) as client:
         # After its first read, a node waits only for the index that a request asks for.

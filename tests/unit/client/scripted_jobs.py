@@ -180,7 +180,7 @@ def last(step: Callable[[Any], Any], patch: pytest.MonkeyPatch) -> Callable[[Any
 
     async def end(context: Any) -> None:
         # The client multiplies its backoff by this random factor.
-        patch.setattr("random.uniform", lambda _least, _most: 1e9)
+        patch.setattr("raftsched.client.transport.chance.uniform", lambda _least, _most: 1e9)
         await step(context)
 
     return end

@@ -6,7 +6,6 @@ healthy node until the call's timeout. One address may stand for several nodes, 
 
 import contextlib
 import logging
-import random
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextvars import ContextVar
@@ -24,7 +23,7 @@ from raftsched.client.errors import (
     RaftschedError,
     Unavailable,
 )
-from raftsched.client.transport import blocking, request_ids
+from raftsched.client.transport import blocking, chance, request_ids
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
@@ -185,7 +184,7 @@ class NodePool(ABC):
         self.stream_support = {address: StreamSupport() for address in target.addresses}
         # Where the search for a healthy node begins. It starts at random, so that processes that start together do not
         # all pick the same node.
-        self._next = random.randrange(len(self._nodes))
+        self._next = chance.randrange(len(self._nodes))
         # The node of the calls with `is_sticky`, until it fails.
         self._sticky: Node | None = None
         # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
@@ -302,7 +301,7 @@ class NodePool(ABC):
             wait_s = 0.0
             # Fail over to the next node immediately, and back off only after a whole round has failed.
             if address is not None or attempts % round_size == 0:
-                wait_s = backoff_s * random.uniform(0.5, 1.0)
+                wait_s = backoff_s * chance.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
             is_outage = was_never_sent(best_error) or isinstance(error, NoQuorum)
             end_s = outage_deadline_s if is_outage else deadline_s
@@ -401,7 +400,7 @@ class NodePool(ABC):
 
 async def _pause_for_overload(refusal: RaftschedError, best_error: RaftschedError, deadline_s: float) -> None:
     """Sleeps for at least the time that the node has asked for. Raises `best_error` if no retry would fit after it."""
-    wait_s = retry_after_s(refusal) * random.uniform(1.0, 1.5)
+    wait_s = retry_after_s(refusal) * chance.uniform(1.0, 1.5)
     if blocking.now_s() + wait_s + _MIN_RETRY_S >= deadline_s:
         best_error.metadata[RETRY_AFTER] = refusal.metadata[RETRY_AFTER]
         raise best_error

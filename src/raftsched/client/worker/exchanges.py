@@ -3,10 +3,10 @@
 An *exchange* is one message that contains everything a worker has to say. The messages inside it are its *parts*.
 """
 
-import random
 from collections import deque
 from dataclasses import dataclass
 
+from raftsched.client.transport import chance
 from raftsched.v1 import worker_pb2
 
 # This many results, or credit for this many executions, are worth a message however busy the node is.
@@ -43,7 +43,7 @@ class Pace:
     _jitter: float = 1.0
 
     def sent(self, now_s: float) -> None:
-        self._sent_s, self._jitter = now_s, random.uniform(1 - _JITTER, 1 + _JITTER)
+        self._sent_s, self._jitter = now_s, chance.uniform(1 - _JITTER, 1 + _JITTER)
 
     def due_s(self, *, awaits_confirm: bool) -> float:
         """Returns the time of the next exchange. `awaits_confirm` says whether earlier results are unconfirmed."""

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import copy
 import logging
-import random
 import re
 import time
 from collections import deque
@@ -19,7 +18,7 @@ import grpc
 import grpc.aio
 
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated, from_rpc
-from raftsched.client.transport import failover
+from raftsched.client.transport import chance, failover
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import translate_proxy_error, unreachable_error, was_never_sent
@@ -241,7 +240,7 @@ class NodeStream:
             # node.
             async with open_channel(self.address, self._credentials) as channel:
                 await self._serve_and_log(channel)
-            await asyncio.sleep(self._backoff_s * random.uniform(0.5, 1.0))
+            await asyncio.sleep(self._backoff_s * chance.uniform(0.5, 1.0))
             self._backoff_s = min(self._backoff_s * 2, _MAX_BACKOFF_S)
 
     async def _serve_and_log(self, channel: grpc.aio.Channel) -> None:

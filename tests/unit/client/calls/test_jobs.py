@@ -247,7 +247,7 @@ async def test_a_timed_out_write_is_not_reported_as_a_definite_failure(
 async def test_a_write_whose_node_died_has_an_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("random.randrange", lambda _nodes: 0)
+    monkeypatch.setattr("raftsched.client.transport.chance.randrange", lambda _nodes: 0)
     refuse = refusal(UNAVAILABLE, "NO_QUORUM")
     async with JobsNode() as dies, JobsNode() as other, Client([dies.address, other.address]) as client:
 

@@ -1,6 +1,7 @@
 """Tasks reach the cluster without threads and without the gRPC library, with the same results as other clients."""
 
 import asyncio
+import random
 import socket
 from collections.abc import AsyncIterator, Callable
 from datetime import timedelta
@@ -223,11 +224,11 @@ async def test_a_send_does_not_queue_behind_reads(monkeypatch) -> None:
 
 
 @pytest.fixture
-def stall(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
-    """Returns a function that seems to block for longer than the send timeout."""
+def stall(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    """Returns a function that seems to block for so many send timeouts."""
     now_s, stalls = blocking.now_s, []
     monkeypatch.setattr(blocking, "now_s", lambda: now_s() + sum(stalls))
-    return lambda: stalls.append(2 * DEADLINE_S)
+    return lambda timeouts=2: stalls.append(timeouts * DEADLINE_S)
 
 
 async def test_a_slow_name_lookup_does_not_use_up_the_timeout(send, stall, monkeypatch) -> None:
@@ -259,10 +260,20 @@ async def test_the_timeout_of_a_send_in_a_burst_begins_with_its_turn(stall, monk
     monkeypatch.setattr(busy_loop, "_SENDS_PER_LOOP", 2)
     async with JobsNode() as node:
         _, note = application(node.address)
-        node.script.extend([lambda _: asyncio.sleep(0, stall())] * 3)
-        sent = await asyncio.gather(*(note.asend() for _ in range(6)))
-        assert [one.job_id for one in sent] == [1, 2, 3, 4, 5, 6]
-        assert [len(bulk.requests) for bulk in node.requests] == [2, 2, 2]
+        # Each call fits the timeout, and the burst takes two timeouts.
+        node.script.extend([lambda _: asyncio.sleep(0, stall(1 / 4))] * 8)
+        sent = await asyncio.gather(*(note.asend() for _ in range(16)))
+        assert [one.job_id for one in sent] == list(range(1, 17))
+        assert [len(bulk.requests) for bulk in node.requests] == [2] * 8
+
+
+async def test_a_send_leaves_the_random_numbers_of_the_application_alone(send) -> None:
+    state = random.getstate()
+    async with JobsNode() as node:
+        node.script.append(refusal(Code.UNAVAILABLE, "NO_QUORUM"))
+        await send(application(node.address)[1])
+        assert len(node.requests) == 2
+    assert random.getstate() == state
 
 
 async def test_a_cancelled_send_closes_its_connection() -> None:
