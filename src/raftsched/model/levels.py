@@ -203,6 +203,7 @@ WARNINGS = 7  # A command that succeeds but writes to standard error raises an a
 GROUPS_BY_LINE = 7  # The failures of imported crontab lines are grouped by command, and silent ones are minor.
 HOST_ALARMS = 7  # A host without a worker keeps its alarm, which a leader of an earlier release would resolve.
 STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about to miss its start deadline.
+SHARED_RESULTS = 7  # A result that repeats the end of its attempt's output is stored as a pointer into it.
 CONDITIONAL_PUTS = 7  # A put can depend on its key's version.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 

@@ -62,8 +62,8 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         results = _stored_results(blocks, reported)
         lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
         context.circuit_rules.on_successes(context, returned)
-        outputs.drop_checkpoints(context, leased)
-        returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
+        matched = results and id_columns.picked(results, positions.tolist())
+        returning.succeed_or_suspend(context, returned, outputs.on_return(context, leased, matched))
     if stale:
         holders.on_reports(context, blocks, leased, stale)
         event_counters.stale(context, stale)

@@ -13,6 +13,7 @@
   result's end, or of the errors' size, then is set.
 
 A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handler returned, or b"" if there is none.
+A pointer into the attempt's output may stand in for it (shared_results.py).
 """
 
 import struct

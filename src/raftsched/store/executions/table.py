@@ -14,7 +14,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
-from raftsched.store.executions import values
+from raftsched.store.executions import shared_results, values
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import BlockReader
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
@@ -108,7 +108,11 @@ class ExecutionReader:
     def result(self, execution_key: bytes) -> bytes:
         """Returns the execution's stored result, as blocks.py defines it."""
         found = self._result_or_reference(execution_key)
-        return values.read(self._reads, found) if isinstance(found, values.Reference) else found
+        if isinstance(found, values.Reference):
+            found = values.read(self._reads, found)
+        if shared_results.is_shared(found):
+            return shared_results.read(self._reads, execution_key, found) or REMOVED_RESULT
+        return found
 
     def _result_or_reference(self, execution_key: bytes) -> bytes:
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
@@ -128,7 +132,7 @@ class ExecutionReader:
         return found
 
     def result_bytes(self, execution_key: bytes) -> int:
-        """Returns the size of the stored result, without reading it."""
+        """Returns the size of the stored result, without reading it. That of a shared result is its pointer's."""
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.result_bytes(pointer >> STATUS_BITS, execution_key)
         return self.earlier.result_bytes(execution_key)

@@ -3,13 +3,16 @@
 Below level 6, notes have no kind, so there are only plain rows (store/executions/output_rows.py).
 """
 
+from collections.abc import Sequence
+
+from raftsched.model import levels
 from raftsched.model.limits import EXECUTION_OUTPUT_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.attempts import drop_oldest
 from raftsched.state.rules.executions.transitions import FAIL
 from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows
-from raftsched.store.executions import output_rows, shared_attempts
+from raftsched.store.executions import families, output_rows, shared_attempts, shared_results
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1.worker_pb2 import OUTPUT_KIND_CHECKPOINT, OUTPUT_KIND_DISCARD, OUTPUT_KIND_FINAL, Note
@@ -66,22 +69,34 @@ def trim(context: ApplyContext, execution_key: bytes, *, keep_bytes: int) -> Non
             context.writer.put(context.tables.outputs, key, output_rows.pack(b"", offset, tail))
 
 
-def drop_checkpoints(context: ApplyContext, returned: ExecutionBatch) -> None:
-    """Removes the checkpoints of attempts whose handlers have returned, in case their workers' DISCARD is lost.
+def on_return(context: ApplyContext, returned: ExecutionBatch, results: Sequence[bytes]) -> Sequence[bytes]:
+    """Settles the output of attempts whose handlers have returned, and returns the results to store.
 
-    `returned` is in order of id. This costs one seek if no output is stored within the range of its ids.
+    It removes their checkpoints, in case their workers' DISCARD is lost. A result that repeats the end of the final
+    output is shared with it, except a child's, which must outlast any cut of its output.
+
+    `returned` is in order of id, and `results` is parallel to it or empty. This costs one seek if no output is stored
+    within the range of its ids.
     """
-    table, ids = context.tables.outputs, returned.ids
-    if not context.writer.has_rows(table):
-        return
-    cursor = context.writer.cursor(table)
+    writer, table, ids = context.writer, context.tables.outputs, returned.ids
+    if not writer.has_rows(table):
+        return results
+    cursor = writer.cursor(table)
     if not cursor.set_range(keys.pack_id(ids.item(0))) or cursor.key() > keys.attempt(
         keys.pack_id(ids.item(-1) + 1), 0
     ):
-        return
+        return results
+    stored, may_share = [*results], bool(results) and context.level >= levels.SHARED_RESULTS
     for execution in [*ids_with_rows(cursor, b"", ids.tolist())]:
-        token = returned["token"].item(ids.searchsorted(execution))
-        _drop_checkpoint(context, keys.attempt(keys.pack_id(execution), token))
+        at, execution_key = int(ids.searchsorted(execution)), keys.pack_id(execution)
+        key = keys.attempt(execution_key, token := returned["token"].item(at))
+        if (layout := output_rows.layout_of(writer, key)) is None:
+            continue
+        if layout.is_checkpoint:
+            writer.delete(table, key)
+        elif may_share and families.range_of(writer, returned["job"].item(at)) is None:
+            stored[at] = shared_results.share(writer, execution_key, token, layout, stored[at])
+    return stored
 
 
 def _drop_checkpoint(context: ApplyContext, key: bytes) -> None:

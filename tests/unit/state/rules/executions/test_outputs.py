@@ -11,13 +11,14 @@ from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.worker_messages import note_commands
 from raftsched.internal.v1.command_pb2 import CloseSession, Evict, KeepNotes, RetryNow
 from raftsched.model import levels, limits
-from raftsched.model.errors import ProtocolViolation
-from raftsched.state.queries.executions import get_execution, output_of
+from raftsched.model.errors import ProtocolViolation, ResultRemoved
+from raftsched.state.queries.executions import get_execution, get_result, output_of
 from raftsched.state.queries.history_survey import HistorySurvey
 from raftsched.state.results import Acknowledged
 from raftsched.store.executions.output_rows import TRUNCATION_NOTICE
 from raftsched.v1.worker_pb2 import OUTPUT_KIND_CHECKPOINT, OUTPUT_KIND_DISCARD, OUTPUT_KIND_FINAL, Note, OutputKind
-from tests.unit.state.support.machines import Node
+from tests.unit.state.support.machines import Node, ack_command
+from tests.unit.state.support.parents import CHILDREN, Parent
 
 MIB = limits.LONG_OUTPUT_MAX_BYTES
 LONG = "a line with é\n" * (MIB // 16)
@@ -91,6 +92,61 @@ def test_the_size_budget_counts_long_output_and_cuts_it_first(node: Node, succee
     assert [len(row) < 9_000 for _, row in node.table("outputs")] == [True]
     assert get_execution(node.machine.view(), 1)
     assert shown(node, token) == before
+
+
+def succeed(node: Node, token: int, output: str, result: bytes, execution: int = 1) -> None:
+    send(node, token, OUTPUT_KIND_FINAL, output, execution)
+    ack = ack_command(token, [execution])
+    ack.blocks[0].results.append(result)
+    node.do(ack)
+
+
+def evict_large_values(node: Node) -> None:
+    node.advance(10_000)
+    node.do(Evict(limit=10, executions=10, value_bytes=9 * MIB, min_age_ms=1, large_only=True))
+
+
+END = LONG.encode()[-60_000:]
+
+
+@pytest.mark.parametrize(
+    ("output", "result", "is_shared"),
+    [
+        (END.decode(), END, True),
+        (LONG, END, True),
+        (LONG, b"[the end of 983,040 bytes of output]\n" + END[5:], True),
+        (LONG, END[:-1], False),
+        (LONG, b"a\nb" + END, False),
+        (LONG, END[END.index(b"\xa9") :], True),
+        (END.decode(), LONG.encode()[-61_000:], False),
+        (END.decode() + "\ufffd", END + b"\xff", False),
+        (END.decode() + "***", END + b"abc", False),
+    ],
+    ids=range(9),
+)
+def test_a_result_that_ends_the_output_is_stored_once(node: Node, output: str, result: bytes, is_shared: bool) -> None:
+    succeed(node, node.run(node.open_session(), 1).token, output, result)
+    assert get_result(node.machine.view(), 1) == (result, 0)
+    assert (sum(len(piece) for _, piece in node.table("execution_values")) < 100) == is_shared
+
+
+def test_the_size_budget_removes_a_shared_result_only_if_it_is_large(node: Node) -> None:
+    token = node.run(node.open_session(), 2).token
+    succeed(node, token, LONG, END, 1)
+    succeed(node, token, LONG, END[-3_000:], 2)
+    evict_large_values(node)
+    assert [len(row) < 9_000 for _, row in node.table("outputs")] == [True, True]
+    with pytest.raises(ResultRemoved):
+        get_result(node.machine.view(), 1)
+    assert get_result(node.machine.view(), 2)[0] == END[-3_000:]
+
+
+def test_a_child_keeps_its_result_apart_from_its_output(node: Node) -> None:
+    (parent := Parent(node)).spawn(1)
+    node.fire()
+    leased = node.lease(parent.session, 1, CHILDREN)
+    succeed(node, leased.token, LONG, END, *leased.executions)
+    assert sum(len(piece) for _, piece in node.table("execution_values")) > len(END)
 
 
 @settings(max_examples=20, deadline=None)
