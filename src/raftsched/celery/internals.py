@@ -21,7 +21,7 @@ from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminate
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
-from raftsched.celery import sends
+from raftsched.celery import sender_internals, sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
 from raftsched.celery.results.backend import Backend
 from raftsched.client.messages.failure_reports import (
@@ -163,6 +163,9 @@ def fail_as_lost(request: Request, reason: str) -> Outcome:
         count_again(request)
         forget(request)
         return SUCCEEDED
+    if _has_sent_retry(request):
+        forget(request)
+        return failure(End.HANDED_OVER, error)
     if request.task.acks_late:
         # `on_failure` would requeue it.
         forget(request)
@@ -201,6 +204,14 @@ def _has_stored_success(request: Request) -> bool:
     if request.ignore_result or isinstance(backend, DisabledBackend):
         return False
     return bool(backend.get_state(request.id) == states.SUCCESS)
+
+
+def _has_sent_retry(request: Request) -> bool:
+    """Whether the stored state is this run's RETRY, or that of a later run. That run ends the task and its chord."""
+    backend = request.task.backend
+    meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
+    stored_run = (meta.get("retries") or 0) + (meta.get("status") == states.RETRY)
+    return meta.get("status") not in states.READY_STATES and bool(stored_run > request._context.retries)
 
 
 # A chord's member stores its result, and is then counted. The last one also sends the callback. If its process dies
@@ -381,9 +392,11 @@ class Watch:
         if self._is_requeued:
             return failure(End.REQUEUED, error) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
         expected = (Retry, Ignore, *request.task.throws)
-        # A retry without a cause is only polling.
-        if isinstance(error, Retry) and isinstance(error.exc, BaseException) and not isinstance(error.exc, expected):
-            return _handed_over(error.exc, info, error.when)
+        if isinstance(error, Retry):
+            # A retry without a cause is only polling.
+            cause = sender_internals.retry_cause(error, info)
+            if isinstance(cause, BaseException) and not isinstance(cause, expected):
+                return _handed_over(cause, info, error.when)
         if isinstance(error, expected):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return task_failure(error, info)

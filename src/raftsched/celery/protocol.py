@@ -80,7 +80,7 @@ class End(IntEnum):
     POSTPONED = 6
     # The application has requeued it. After a pause, its job gets a new execution at the back of the queue.
     REQUEUED = 7
-    # It has failed, and Celery has sent its retry as another job.
+    # It has failed, and its retry is another execution.
     HANDED_OVER = 8
 
 

@@ -61,8 +61,12 @@ def test_a_retry_is_a_failed_run_only_if_it_has_a_cause(served: Shop) -> None:
 
 
 def test_a_task_can_requeue_itself(served: Shop) -> None:
-    assert served.get(served.send("requeue_once", "dee")) == "dee"
+    result = served.send("requeue_once", "dee")
+    assert served.get(result) == "dee"
     assert served.starts["dee"] == 2
+    (job,) = served.jobs(result.id)
+    wanted = {("CANCELLED", "celery.exceptions.Reject"), ("SUCCEEDED", "")}
+    until(lambda: {(one.state, one.error_class) for one in served.client.executions(job.id)} == wanted)
 
 
 def test_requeued_tasks_go_behind_the_others(new_shop: NewShop, node: Cluster) -> None:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from typing import Any
 
@@ -169,3 +169,36 @@ def test_the_automatic_start_is_deferred(app: Celery, monkeypatch: pytest.Monkey
 
     run(app, body, track_started=True)
     assert stored(app)[0] == (later or states.STARTED)
+
+
+@pytest.mark.parametrize("later", [None, "ABORTED"])
+def test_a_task_reads_its_deferred_state_without_waiting_for_it(app: Celery, later: str | None) -> None:
+    def body(_task: Any) -> None:
+        if later:
+            store_elsewhere(app, later)
+        assert (app.backend.get_state("t"), stored(app)[0]) == (later or states.STARTED, later or states.PENDING)
+        paused.close()
+
+    with ExitStack() as paused:
+        paused.enter_context(thread_paused(app))
+        run(app, body, track_started=True)
+
+
+@pytest.mark.parametrize(("gap_s", "wanted"), [(0, "ABORTED"), (1, "PROGRESS")])
+def test_an_abort_between_a_check_and_the_report_that_follows_it_stays(
+    app: Celery, monkeypatch: pytest.MonkeyPatch, gap_s: float, wanted: str
+) -> None:
+    clock_s = [0.0]
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: clock_s[0], sleep=time.sleep))
+
+    def body(task: Any) -> None:
+        task.update_state(state="PROGRESS")
+        assert app.backend.get_state("t") == "PROGRESS"
+        store_elsewhere(app, "ABORTED")
+        clock_s[0] += gap_s
+        task.update_state(state="PROGRESS")
+        assert app.backend.get_state("t") == wanted
+        task.update_state(state="CLEANUP")
+
+    run(app, body)
+    assert stored(app)[0] == "CLEANUP"

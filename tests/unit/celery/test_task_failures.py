@@ -1,14 +1,17 @@
 """How a task's final error, its retry and its requeue are reported."""
 
+import pickle
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
+from billiard.einfo import ExceptionInfo
 from celery.exceptions import Reject, Retry
 
 from raftsched.celery.helper_process.requeues import pause_ms
 from raftsched.celery.internals import Watch, task_failure
 from raftsched.celery.protocol import End, Outcome
+from raftsched.celery.sender_internals import note_handled_error
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 
 
@@ -18,8 +21,16 @@ def test_only_an_ordinary_error_counts_against_its_worker(error: Exception, coun
     assert (outcome.end, LAST_ATTEMPT_CLASS in outcome.classes[1:]) == (End.DEAD_LETTER, counts)
 
 
-def outcome_of(error: Exception) -> Outcome:
-    return Watch(Mock(task=Mock(throws=(KeyError,))), Mock())._outcome_of(error, None)
+def outcome_of(retry: Retry, handled: Exception | None = None) -> Outcome:
+    """Takes the retry from a task's process to the main one, as the prefork pool does."""
+    task = Mock(throws=(KeyError,))
+    try:
+        raise retry
+    except Retry:
+        retry.__context__ = handled
+        note_handled_error(retry, info := ExceptionInfo())
+    info = pickle.loads(pickle.dumps(info))
+    return Watch(Mock(task=task), Mock())._outcome_of(info.exception, info)
 
 
 @pytest.mark.parametrize("cause", [None, "a text", KeyError("listed in throws")])
@@ -28,8 +39,9 @@ def test_a_retry_without_an_unexpected_cause_is_no_failure(cause: object) -> Non
 
 
 def test_a_retry_is_reported_with_its_cause_and_its_delay() -> None:
-    outcome = outcome_of(Retry(exc=OSError("down"), when=600))
-    assert outcome == (End.HANDED_OVER, "OSError: down", ("OSError", *outcome.classes[1:]), 600)
+    for outcome in (outcome_of(Retry(exc=OSError("down"), when=600)), outcome_of(Retry(when=600), OSError("down"))):
+        assert (outcome.end, outcome.classes[0], outcome.delay_s) == (End.HANDED_OVER, "OSError", 600)
+        assert outcome.text.startswith("OSError: down\n")
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     for eta in (tomorrow, tomorrow.replace(tzinfo=None)):
         assert outcome_of(Retry(exc=OSError(), when=eta)).delay_s == pytest.approx(86_400, abs=600)

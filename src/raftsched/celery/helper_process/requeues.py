@@ -4,7 +4,8 @@ A queue is ordered by execution id, so the message needs a new execution. It tak
 
 1. The lease that has run the task snoozes its execution, and reports PAUSED as its progress. The pause doubles with
    each requeue, so that a task that requeues itself for ever does not keep the cluster busy.
-2. The next lease does not run the task. It triggers the job, with the count of requeues in the payload, and succeeds.
+2. The next lease does not run the task. It triggers the job, with the count of requeues in the payload, and hands
+   over to that execution, so that the run counts as a failure without becoming a dead letter.
 
 Both steps may be repeated after a crash. A worker of 0.6.0 runs the task in the second step, in its old place.
 """
@@ -18,6 +19,7 @@ from raftsched.client import Client, Context, RaftschedError
 logger = logging.getLogger(__name__)
 
 PAUSED = "requeued: goes to the back of its queue after a pause"
+_REJECT_CLASS = "celery.exceptions.Reject"
 _FIRST_PAUSE_MS, _MOST_DOUBLINGS = 50, 7
 _COUNT = re.compile(rb'\s*\{(?:\s*"%b":\s*(\d{1,9}),)?' % REQUEUES_FIELD.encode())
 
@@ -44,7 +46,9 @@ async def move_to_back(client: Client, context: Context, payload: bytes) -> Outc
             return Outcome(End.POSTPONED, f"the requeue has to wait: {error}")
         logger.warning("the requeued execution %d keeps its place in the queue: %s", context.execution_id, error)
         return None
-    return Outcome(End.SUCCEEDED, f"requeued as the execution {triggered.execution_id}")
+    return Outcome(
+        End.HANDED_OVER, f"{_REJECT_CLASS}: requeued as the execution {triggered.execution_id}", (_REJECT_CLASS,)
+    )
 
 
 def _split(payload: bytes) -> tuple[int, bytes]:

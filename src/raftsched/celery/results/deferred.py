@@ -64,6 +64,9 @@ class DeferredWrites:
             self._waiting.pop(key, None)
         _wait_while(lambda: waits and key in self._sending, TASK_PATIENCE_S)
 
+    def is_waiting(self, key: str) -> bool:
+        return key in self._waiting
+
     def flush(self, key: str) -> None:
         """Waits until the key's state is written, or for as long as a task waits for the cluster."""
         _wait_while(lambda: key in self._waiting, TASK_PATIENCE_S)

@@ -3,9 +3,11 @@
 Each write reads the key first, and is conditional on the version that it has read (`Broker.update_keys`). A state is
 stored before `report` returns, and then replaces whatever was there, except the outcome that the worker has stored for
 killing the task. In a tight loop or an outage, a state is deferred instead, and then replaces only the task's own.
+So does a state that directly follows the task's look at its key, as `update_state` follows `is_aborted`.
 """
 
 import logging
+import math
 import time
 from collections.abc import Callable
 from functools import partial
@@ -39,6 +41,8 @@ class Progress:
         self._write_s = self._returned_s = 0.0
         # What is left of `_BURST_S`. Writes use it up, and pauses between the reports refill it.
         self._burst_s = _BURST_S
+        # The latest deferred value, and when the task has last found its own state in the key.
+        self._deferred_value, self._looked_s = b"", -math.inf
 
     def start(self, put: KeyWrite) -> None:
         """Defers the STARTED of `task_track_started`, so that it costs the task a read but no commit."""
@@ -56,6 +60,13 @@ class Progress:
             # Under gevent, a write would have let other tasks, time limits and revokes run.
             time.sleep(0)
         self._returned_s = time.monotonic()
+
+    def look(self, read: Callable[[], bytes | None]) -> bytes | None:
+        """Returns the value as the task must see it: its deferred state, unless another writer has come after that."""
+        is_waiting, before = self._deferred.is_waiting(self.key), self._earlier
+        is_own = (stored := read()) in before or stored in self._earlier
+        self._looked_s = time.monotonic() if is_own else -math.inf
+        return self._deferred_value if is_waiting and is_own else stored
 
     def flush(self) -> None:
         self._deferred.flush(self.key)
@@ -75,23 +86,24 @@ class Progress:
         self._earlier = (found.value if found else None,)
 
     def _write(self, put: KeyWrite) -> None:
+        gives_way = time.monotonic() - self._looked_s < _TIGHT_GAP_S
         self._deferred.discard(self.key)
-        began_s = time.monotonic()
-        self._broker.update_keys({self.key: partial(self._decide, put, is_deferred=False)}, is_patient=False)
+        began_s, self._looked_s = time.monotonic(), -math.inf
+        self._broker.update_keys({self.key: partial(self._decide, put, gives_way=gives_way)}, is_patient=False)
         self._write_s = time.monotonic() - began_s
         self._burst_s = max(self._burst_s - self._write_s, 0.0)
 
     def _defer(self, put: KeyWrite) -> None:
-        self._earlier = self._earlier or (None,)
-        self._deferred.put(self.key, partial(self._decide, put, is_deferred=True))
+        self._earlier, self._deferred_value = self._earlier or (None,), put.value
+        self._deferred.put(self.key, partial(self._decide, put, gives_way=True))
 
-    def _decide(self, put: KeyWrite, found: KeyValue, *, is_deferred: bool) -> list[KeyWrite]:
+    def _decide(self, put: KeyWrite, found: KeyValue, *, gives_way: bool) -> list[KeyWrite]:
         if found.final:
             return []
         if self._earlier and found.value not in self._earlier:
             if self._status_of(found.value) in states.READY_STATES:
                 return []
-            if is_deferred:
+            if gives_way:
                 # The task's next state is newer than the stored one, and must not be dropped too.
                 self._burst_s = _BURST_S
                 return []
