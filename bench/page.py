@@ -228,6 +228,8 @@ def celery() -> str:
             )
         )
     rows.append(("the same: median send in ms", *(number(one[broker]["latency_ms"]["p50"]) for broker in brokers), ""))
+    reports = result["update-state"]
+    rows.append(("median `update_state` in ms", *(number(reports[one]["latency_ms"]["p50"]) for one in brokers), ""))
     head = (f"Celery {result['packages']['celery']}", "raftsched", "Redis", f"Ratio in {len(ratios)} rounds")
     return table("celery.json", [result], head, rows)
 

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from bench.compare.packages import CannotInstall
-from tests.celery_suite.outcomes import BROKERS, FAULTS, Result, Results, differences, report
+from tests.celery_suite.outcomes import BROKERS, FAULTS, TIMED, Result, Results, differences, report
 from tests.celery_suite.shard import Shard
 from tests.celery_suite.suite import CannotRun, Suite
 from tests.cluster.processes import free_ports
@@ -41,19 +41,26 @@ def parse() -> argparse.Namespace:
 
 
 def run(arguments: argparse.Namespace, suite: Suite, tests: list[str], directory: Path) -> Results:
-    """Runs all shards of all brokers at once, since the tests mostly wait."""
+    """Runs the timed tests alone, and then all shards of all brokers at once, since the other tests mostly wait."""
     results: dict[str, dict[str, Result]] = {broker: {} for broker in BROKERS if arguments.broker in (None, broker)}
     stop, shards = threading.Event(), arguments.shards
     # The first call creates the sequence of ports. Threads that each create their own can draw the same port.
     free_ports(1)
+    timed = [test for test in tests if any(name in test for name in TIMED)]
+    others = [test for test in tests if test not in timed]
+
+    def shard(broker: str, name: object) -> Shard:
+        own = directory / f"{broker}-{name}"
+        return Shard(suite, broker, arguments.backend, arguments.nodes, arguments.timeout_s, own, stop)
+
+    for broker in results:
+        results[broker] |= shard(broker, "timed").run(timed)
     with ThreadPoolExecutor(len(results) * shards) as pool:
         try:
             runs = {}
             for broker in results:
                 for index in range(shards):
-                    own = directory / f"{broker}-{index + 1}"
-                    shard = Shard(suite, broker, arguments.backend, arguments.nodes, arguments.timeout_s, own, stop)
-                    runs[pool.submit(shard.run, tests[index::shards])] = broker
+                    runs[pool.submit(shard(broker, index + 1).run, others[index::shards])] = broker
             for done in as_completed(runs):
                 results[runs[done]] |= done.result()
         finally:
