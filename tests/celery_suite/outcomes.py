@@ -21,7 +21,7 @@ ONLY_FOR_REDIS = {
     },
     "t/integration/test_inspect.py::test_Inspect::test_scheduled": "a countdown waits in the cluster, not in a worker",
 }
-# These tests allow a fixed time: a second for fifty tasks, or 10 ms for a log record. They run alone, before the others.
+# These tests allow a fixed time: a second for fifty tasks, or 10 ms for a log record. They run first, and alone.
 TIMED = ("test_mutable_errback_called_by_chord_from_group_fail_multiple_on_body_failure", "test_trace_log_arguments")
 
 
