@@ -21,7 +21,7 @@ from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminate
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
-from raftsched.celery import sender_internals, sends
+from raftsched.celery import sends
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
 from raftsched.celery.results.backend import Backend
 from raftsched.client.messages.failure_reports import (
@@ -163,9 +163,6 @@ def fail_as_lost(request: Request, reason: str) -> Outcome:
         count_again(request)
         forget(request)
         return SUCCEEDED
-    if _has_sent_retry(request):
-        forget(request)
-        return failure(End.HANDED_OVER, error)
     if request.task.acks_late:
         # `on_failure` would requeue it.
         forget(request)
@@ -204,14 +201,6 @@ def _has_stored_success(request: Request) -> bool:
     if request.ignore_result or isinstance(backend, DisabledBackend):
         return False
     return bool(backend.get_state(request.id) == states.SUCCESS)
-
-
-def _has_sent_retry(request: Request) -> bool:
-    """Whether the stored state is this run's RETRY, or that of a later run. That run ends the task and its chord."""
-    backend = request.task.backend
-    meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
-    stored_run = (meta.get("retries") or 0) + (meta.get("status") == states.RETRY)
-    return meta.get("status") not in states.READY_STATES and bool(stored_run > request._context.retries)
 
 
 # A chord's member stores its result, and is then counted. The last one also sends the callback. If its process dies
@@ -282,11 +271,18 @@ def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
     return outcome._replace(classes=(*outcome.classes[: MAX_CLASSES - 1], LAST_ATTEMPT_CLASS))
 
 
-def _handed_over(cause: BaseException, info: ExceptionInfo | None, when: object) -> Outcome:
-    """Describes the cause of a Retry. `when` is the retry's `eta` or `countdown`."""
+def note_retry(task: Task, retry: Retry, info: ExceptionInfo) -> None:
+    """Describes a retry's cause in the task's own process. `info` then takes that to the main process.
+
+    Pickling would drop an error that the task was only handling, and the main process may be unable to import it. A
+    retry without a cause is only polling.
+    """
+    cause, when = retry.__context__ if retry.exc is None else retry.exc, retry.when
     if isinstance(when, datetime):
         when = (maybe_make_aware(when) - datetime.now(UTC)).total_seconds()
-    return failure(End.HANDED_OVER, cause, info)._replace(delay_s=when if isinstance(when, int | float) else 0.0)
+    if isinstance(cause, BaseException) and not isinstance(cause, (Retry, Ignore, *task.throws)):
+        delay_s = when if isinstance(when, int | float) else 0.0
+        info.raftsched_outcome = failure(End.HANDED_OVER, cause, info)._replace(delay_s=delay_s)
 
 
 def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
@@ -391,13 +387,9 @@ class Watch:
             return RETURNED
         if self._is_requeued:
             return failure(End.REQUEUED, error) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
-        expected = (Retry, Ignore, *request.task.throws)
-        if isinstance(error, Retry):
-            # A retry without a cause is only polling.
-            cause = sender_internals.retry_cause(error, info)
-            if isinstance(cause, BaseException) and not isinstance(cause, expected):
-                return _handed_over(cause, info, error.when)
-        if isinstance(error, expected):
+        if isinstance(noted := getattr(info, "raftsched_outcome", None), Outcome):
+            return noted
+        if isinstance(error, (Retry, Ignore, *request.task.throws)):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return task_failure(error, info)
 

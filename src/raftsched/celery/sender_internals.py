@@ -6,9 +6,7 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from celery import Celery, _state, signals, states
-from celery.exceptions import Retry
 from celery.result import barrier
-from celery.utils.serialization import get_pickleable_exception
 
 # The local variable that holds a celery.beat.Service, by the module and name of a function, and whether it has started.
 _BEAT_FRAMES = {("celery.beat", "start"): ("self", True), ("celery.apps.beat", "start_scheduler"): ("service", False)}
@@ -90,11 +88,8 @@ def embedded_beat(worker: Any) -> Any:
 
 
 @signals.task_retry.connect  # type: ignore[untyped-decorator]
-def note_handled_error(reason: Retry, einfo: Any, **_signal: object) -> None:
-    """Lets `einfo` take the error that a retrying task was handling to the main process. Pickling would drop it."""
-    if reason.exc is None and reason.__context__ is not None:
-        einfo.raftsched_handled_error = get_pickleable_exception(reason.__context__)
+def _on_retry(sender: Any, reason: Any, einfo: Any, **_signal: object) -> None:
+    """It is connected here, because a pool's process that is spawned instead of forked knows only how to send."""
+    from raftsched.celery import internals
 
-
-def retry_cause(retry: Retry, einfo: Any) -> object:
-    return getattr(einfo, "raftsched_handled_error", retry.exc)
+    internals.note_retry(sender, reason, einfo)

@@ -146,20 +146,6 @@ def retry_once(self: Task, name: str) -> int:
     return self.request.retries
 
 
-class _HoldsAfterItsRetry(Task):
-    def on_retry(self, _error: Exception, _id: str, args: list[str], *_rest: object) -> None:
-        _start(f"{args[0]}-{self.request.retries}")
-        _hold(f"{args[0]}-{self.request.retries}")
-
-
-@shared_task(name="shop.retry_twice", bind=True, base=_HoldsAfterItsRetry)
-def retry_twice(self: Task, name: str) -> str:
-    """Its retries wait until they are rescheduled."""
-    if self.request.retries < 2:
-        raise self.retry(countdown=3_600)
-    return name
-
-
 @shared_task(name="shop.requeue_once", bind=True, acks_late=True)
 def requeue_once(self: Task, name: str) -> str:
     _start(name)

@@ -5,7 +5,6 @@ import os
 import shutil
 import signal
 import time
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -59,22 +58,6 @@ def test_a_workers_death_repeats_late_tasks_and_fails_the_others(shop: Shop, wit
     shop.wait_idle()
     assert shop.starts == {"late": 2, "early": 1, "a": 1, "b": 1, "waiting": 1}
     assert shop.dead_letters() == {lost.id: WORKER_LOST}
-
-
-def test_a_task_that_has_sent_its_retry_does_not_fail_with_its_worker(shop: Shop) -> None:
-    member = shop.call("retry_twice", "a")
-    task_id = member.freeze().id
-    result = chord([member], shop.app.signature("shop.echo"), app=shop.app).apply_async()
-    worker = shop.start_worker("--pool=threads")
-    for run in range(2):
-        shop.wait_started(f"a-{run}")
-        lost, retry = sorted(shop.jobs(task_id), key=lambda job: job.id)[run:]
-        shop.kill(worker, with_helper=False)
-        worker = shop.start_worker("--pool=threads")
-        until(lambda lost=lost: shop.client.get_execution(lost.last_execution_id).state == ExecutionState.CANCELLED)
-        shop.client.reschedule(retry.id, run_at=datetime.now(UTC))
-    assert shop.get(result) == ["a"]
-    assert not shop.dead_letters()
 
 
 @pytest.mark.parametrize("backend", ["raftsched", "redis"])

@@ -9,9 +9,8 @@ from billiard.einfo import ExceptionInfo
 from celery.exceptions import Reject, Retry
 
 from raftsched.celery.helper_process.requeues import pause_ms
-from raftsched.celery.internals import Watch, task_failure
+from raftsched.celery.internals import Watch, note_retry, task_failure
 from raftsched.celery.protocol import End, Outcome
-from raftsched.celery.sender_internals import note_handled_error
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 
 
@@ -28,7 +27,7 @@ def outcome_of(retry: Retry, handled: Exception | None = None) -> Outcome:
         raise retry
     except Retry:
         retry.__context__ = handled
-        note_handled_error(retry, info := ExceptionInfo())
+        note_retry(task, retry, info := ExceptionInfo())
     info = pickle.loads(pickle.dumps(info))
     return Watch(Mock(task=task), Mock())._outcome_of(info.exception, info)
 
@@ -45,6 +44,14 @@ def test_a_retry_is_reported_with_its_cause_and_its_delay() -> None:
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     for eta in (tomorrow, tomorrow.replace(tzinfo=None)):
         assert outcome_of(Retry(exc=OSError(), when=eta)).delay_s == pytest.approx(86_400, abs=600)
+
+
+def test_only_the_description_of_a_handled_error_leaves_the_tasks_process() -> None:
+    class OfAPlugin(Exception):
+        def __reduce__(self) -> str:
+            raise AssertionError("the error was pickled")
+
+    assert "OfAPlugin: down" in outcome_of(Retry(), OfAPlugin("down")).text
 
 
 @pytest.mark.parametrize(

@@ -48,8 +48,9 @@ def explain_task(ctx: ExplainContext, namespace: str, task_id: str) -> list[Expl
     summary = f"{subject} has the state {error_line(state)}"
     if state not in _ERROR_REASONS:
         return [make_explanation("SUCCEEDED" if state == "SUCCESS" else "RUNNING", summary)]
-    summary += f": {error_line(error)}" if error else ", with an error that only its application can decode"
-    return [make_explanation(_ERROR_REASONS[state], summary, error=error)]
+    if error is not None:
+        summary += f": {error_line(error)}" if error else ", with an error that only its application can decode"
+    return [make_explanation(_ERROR_REASONS[state], summary, error=error or "")]
 
 
 def explain_task_named_like(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
@@ -74,8 +75,8 @@ def _value_of(ctx: ExplainContext, namespace: str, key: str) -> bytes:
     return values[0].value if values else b""
 
 
-def _state_and_error(value: bytes) -> tuple[str, str]:
-    """Either is "" if it cannot be read. Only a whole JSON document gives the error."""
+def _state_and_error(value: bytes) -> tuple[str, str | None]:
+    """Either is "" if it cannot be read. Only a whole JSON document gives the error, which is None if it has none."""
     try:
         meta = json.loads(value)
     except (ValueError, RecursionError):
@@ -85,6 +86,8 @@ def _state_and_error(value: bytes) -> tuple[str, str]:
         case {"status": str(state), "result": {"exc_type": str(name), "exc_message": message}}:
             text = ", ".join(map(str, message)) if isinstance(message, list) else str(message)
             return _printable(state), _printable(f"{name}: {text}" if text else name)
+        case {"status": str(state), "result": None}:
+            return _printable(state), None
         case {"status": str(state)}:
             return _printable(state), ""
     return "", ""

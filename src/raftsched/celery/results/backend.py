@@ -176,9 +176,6 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def _encode_meta(self, task_id: str, result: Any, state: str, traceback: str | None, request: Any) -> Any:
         meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
-        if state not in states.READY_STATES and (retries := getattr(request, "retries", 0)):
-            # The worker that settles a lost run learns from this whether that run has sent its retry.
-            meta["retries"] = retries
         return self.encode(meta | {"task_id": task_id.decode() if isinstance(task_id, bytes) else task_id})
 
     def on_task_call(self, _producer: object, task_id: str) -> dict[str, object]:

@@ -32,6 +32,7 @@ async def test_a_state_outlasts_its_jobs_and_shows_neither_result_nor_arguments(
         ("größe 1/2", "FAILURE", DECLINED, "FAILED", "FAILURE: CardDeclined: expired, 402"),
         ("x" * 200, "RETRY", {"exc_type": "E", "exc_message": "\ud800"}, "BACKOFF", "RETRY: E: \\ud800"),
         ("42", "REVOKED", {"exc_type": "Revoked", "exc_message": []}, "CANCELLED", "REVOKED: Revoked"),
+        ("c", "RETRY", None, "BACKOFF", "RETRY"),
         ("b", "PROGRESS", {"exc_type": "secret", "exc_message": ""}, "RUNNING", "PROGRESS"),
     ):
         await store(harness, task_id, meta(state, result))
