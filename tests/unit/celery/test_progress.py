@@ -1,5 +1,6 @@
 """The states that a running task reports, on a real node. The test's thread runs the task, and decides the races."""
 
+import asyncio
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -202,3 +203,29 @@ def test_an_abort_between_a_check_and_the_report_that_follows_it_stays(
 
     run(app, body)
     assert stored(app)[0] == "CLEANUP"
+
+
+@pytest.mark.parametrize(("before", "wanted"), [(states.RETRY, "WAITING"), ("SENT", "WAITING"), ("ABORTED", "ABORTED")])
+def test_a_first_state_in_an_outage_replaces_only_one_from_before_the_run(
+    app: Celery, before: str, wanted: str
+) -> None:
+    store_elsewhere(app, before)
+
+    def body(task: Any) -> None:
+        with thread_paused(app):
+            deferred.writes_for(app.backend.store.broker).has_outage = True
+            task.update_state(state="WAITING")
+
+    run(app, body)
+    assert stored(app)[0] == wanted
+
+
+def test_the_coroutines_of_a_task_share_its_progress(app: Celery) -> None:
+    async def report(task: Any) -> object:
+        task.update_state(state="PROGRESS")
+        return app.backend._progress_of(app.backend._key_of("t"))
+
+    def body(task: Any) -> None:
+        assert asyncio.run(report(task)) is asyncio.run(report(task))
+
+    run(app, body)

@@ -13,6 +13,7 @@ from celery import Celery, current_task, exceptions, signals, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import TaskRevokedError, WorkerShutdown
 from celery.result import ResultSet
+from celery.utils.threads import Local, release_local
 
 from raftsched.celery import sender_internals
 from raftsched.celery.broker import is_in_task
@@ -34,8 +35,9 @@ _NOT_STARTED = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
 
 # Set while Celery ends a task: the requests that have joined their chords together with their results.
 _joined: ContextVar[list[Any] | None] = ContextVar("joined", default=None)
-# Set once the running task has reported a state.
-_progress: ContextVar[Progress | None] = ContextVar("progress", default=None)
+# Has `progress` once the task of this thread or greenlet has reported a state. Its coroutines share that, whereas each
+# would get its own value of a context variable.
+_running = Local()
 
 
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
@@ -77,7 +79,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     # --- keys ---
 
     def get(self, key: bytes | str) -> bytes | None:
-        read, progress = partial(read_ahead.read, self, name := name_of(key)), _progress.get()
+        read, progress = partial(read_ahead.read, self, name := name_of(key)), _progress()
         return self._value_of(name, progress.look(read) if progress is not None and progress.key == name else read())
 
     def mget(self, keys: Iterable[bytes | str]) -> list[bytes | None]:
@@ -145,7 +147,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 (progress.start if sender_internals.is_automatic_start(state, result) else progress.report)(put)
                 return result
             # A task may report more states after an outcome that it has stored itself.
-            _progress.set(None)
+            release_local(_running)
         self._deferred.discard(key, waits=state != states.SUCCESS)
         put, joined = self._put(key, value, keep_s, is_final=state == states.SUCCESS), _joined.get()
         if joined is not None and state in states.READY_STATES and _is_member(request) and request.id == task_id:
@@ -164,8 +166,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         return [outcome] if is_progress else []
 
     def _progress_of(self, key: str) -> Progress:
-        if (progress := _progress.get()) is None or progress.key != key:
-            _progress.set(progress := Progress(self.store.broker, key, self._status_of))
+        if (progress := _progress()) is None or progress.key != key:
+            _running.progress = progress = Progress(self.store.broker, key, self._status_of)
         return progress
 
     def _status_of(self, stored: bytes | None) -> str | None:
@@ -185,8 +187,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def process_cleanup(self) -> None:
         """Celery calls this after each task. One that has stored no outcome ends once its progress is stored."""
-        if (progress := _progress.get()) is not None:
-            _progress.set(None)
+        if (progress := _progress()) is not None:
+            release_local(_running)
             progress.flush()
 
     def mark_as_done(self, *args: Any, **kwargs: Any) -> Any:
@@ -330,9 +332,13 @@ def _is_member(request: Any) -> bool:
     return all(getattr(request, name, None) for name in ("chord", "group", "id"))
 
 
+def _progress() -> Progress | None:
+    return getattr(_running, "progress", None)
+
+
 def _flush_progress(names: Collection[str]) -> None:
     """Waits for the running task's deferred state, if its key is among these."""
-    if (progress := _progress.get()) is not None and progress.key in names:
+    if (progress := _progress()) is not None and progress.key in names:
         progress.flush()
 
 

@@ -26,6 +26,9 @@ logger = logging.getLogger(__name__)
 _TIGHT_GAP_S = 0.01
 # A tight loop first waits this long for its writes. So each state of a short burst is stored.
 _BURST_S = 0.5
+# If an outage has kept a run from reading its key, it takes these states for older than its own. Any other may be an
+# abort. Many applications store SENT when they send a task.
+_BEFORE_A_RUN = (states.RETRY, states.RECEIVED, states.REJECTED, states.PENDING, "SENT")
 
 
 class Progress:
@@ -64,7 +67,7 @@ class Progress:
     def look(self, read: Callable[[], bytes | None]) -> bytes | None:
         """Returns the value as the task must see it: its deferred state, unless another writer has come after that."""
         is_waiting, before = self._deferred.is_waiting(self.key), self._earlier
-        is_own = (stored := read()) in before or stored in self._earlier
+        is_own = (stored := read()) in before or not self._is_later(stored)
         self._looked_s = time.monotonic() if is_own else -math.inf
         return self._deferred_value if is_waiting and is_own else stored
 
@@ -94,13 +97,19 @@ class Progress:
         self._burst_s = max(self._burst_s - self._write_s, 0.0)
 
     def _defer(self, put: KeyWrite) -> None:
-        self._earlier, self._deferred_value = self._earlier or (None,), put.value
+        self._deferred_value = put.value
         self._deferred.put(self.key, partial(self._decide, put, gives_way=True))
+
+    def _is_later(self, stored: bytes | None) -> bool:
+        """Whether the value may have been written elsewhere since the run's first state."""
+        if self._earlier:
+            return stored not in self._earlier
+        return bool(self._deferred_value) and self._status_of(stored) not in _BEFORE_A_RUN
 
     def _decide(self, put: KeyWrite, found: KeyValue, *, gives_way: bool) -> list[KeyWrite]:
         if found.final:
             return []
-        if self._earlier and found.value not in self._earlier:
+        if self._is_later(found.value):
             if self._status_of(found.value) in states.READY_STATES:
                 return []
             if gives_way:

@@ -66,17 +66,19 @@ class HistorySurvey:
             self._until, self.strata = first - 1, self.strata + 1
             # Each survey picks other ids, so that no large value stays hidden.
             execution = first + zlib.crc32(b"%d %d" % (first, self._old_until_ms)) % self._width
-            if (status := executions.status(execution)) == ExecutionState.SUCCEEDED:
-                read_bytes += self._sample(view, executions, keys.pack_id(execution))
-            elif status in TERMINAL:
-                self._sample_unsuccessful(view, executions, keys.pack_id(execution))
+            if (status := executions.status(execution)) not in TERMINAL:
+                continue
+            (execution_row,) = executions.get_all([execution_key := keys.pack_id(execution)])
+            if status == ExecutionState.SUCCEEDED or execution_row[rows.EXECUTION_CAUSE] & rows.HANDED_OVER:
+                read_bytes += self._sample(view, executions, execution_key, execution_row)
+            else:
+                self._sample_unsuccessful(view, execution_key, execution_row)
             if read_bytes >= _SLICE_BYTES:
                 break
         return False
 
-    def _sample(self, view: View, executions: ExecutionReader, execution_key: bytes) -> int:
-        """Adds a success to `sizes`, unless it must stay. Returns about how many bytes that has read."""
-        (execution_row,) = executions.get_all([execution_key])
+    def _sample(self, view: View, executions: ExecutionReader, execution_key: bytes, execution_row: bytes) -> int:
+        """Adds a success or a handover to `sizes`, unless it must stay. Returns about how many bytes that has read."""
         row, packed_job = rows.ExecutionRow.unpack(execution_row), execution_row[rows.EXECUTION_JOB]
         if (job_row := job_table.get(view, packed_job)) is None:
             return 0
@@ -101,11 +103,10 @@ class HistorySurvey:
         self._add(view, row, job_row, size_bytes, large_bytes)
         return read_bytes
 
-    def _sample_unsuccessful(self, view: View, executions: ExecutionReader, execution_key: bytes) -> None:
+    def _sample_unsuccessful(self, view: View, execution_key: bytes, execution_row: bytes) -> None:
         """Adds the long output of a dead letter or a cancelled execution. All else of it stays."""
         if (output_bytes := output_rows.trimmable_bytes(view, execution_key)) < LARGE_BYTES:
             return
-        (execution_row,) = executions.get_all([execution_key])
         job_row = job_table.get(view, execution_row[rows.EXECUTION_JOB])
         if job_row and (job_row[rows.JOB_LAST_EXECUTION] != execution_key or job_row[rows.JOB_STATE] in _RUNS_NO_MORE):
             self._add(view, rows.ExecutionRow.unpack(execution_row), job_row, output_bytes, output_bytes)

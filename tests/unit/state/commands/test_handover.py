@@ -8,6 +8,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RETURNED_CLASS
+from raftsched.state.queries.history_survey import HistorySurvey
 from raftsched.state.results import Leased
 from tests.unit.state.support.absences import states
 from tests.unit.state.support.machines import Node
@@ -76,4 +77,24 @@ def test_a_returned_task_keeps_its_place_while_no_node_fires(tmp_path: Path, lev
         returned = {"snooze": True, "retry_after_ms": 1, "error_classes": [RETURNED_CLASS]}
         node.do(command_pb2.Fail(failures=[{"token": leased.token, "execution": 1, **returned}]))
         assert node.lease(session).executions[0] == next_leased
+        node.check()
+
+
+def test_the_size_budget_counts_it_as_removable(node: Node) -> None:
+    hand_over(node, node.run(node.open_session(), payloads=[bytes(50_000)]))
+    node.advance(5_000)
+    node.fire()
+    survey = HistorySurvey(node.machine.view(), stored=1, newest=1, old_until_ms=node.machine.now_ms)
+    assert survey.advance(node.machine.view())
+    assert sum(size.old_bytes for size in survey.sizes.values()) > 50_000
+
+
+def test_a_requeue_leaves_no_copy_of_its_message(node: Node) -> None:
+    leased = node.run(session := node.open_session())
+    for _ in range(3):
+        node.do(command_pb2.TriggerJob(job=1, payload=bytes(100_000), ignore_overlap=True))
+        hand_over(node, leased)
+        leased = node.lease(session)
+        assert [*leased.payloads] == [bytes(100_000)]
+        assert sum(len(value) for _, value in node.table("execution_payloads")) < 101_000
         node.check()

@@ -35,6 +35,7 @@ from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.v1 import execution_pb2
 
 _STATUS = rows.EXECUTION_STATUS
@@ -317,6 +318,11 @@ def _hand_over(context: ApplyContext, execution_key: bytes, execution_row: bytes
         ended_ms=failure.ended_ms,
         add_flags=rows.HANDED_OVER,
     )
+    if failed[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
+        # The retry has the message. A task that requeues itself for hours would otherwise leave thousands of copies.
+        movable_payloads.delete(context.writer, movable_payloads.execution_owner(execution_key))
+        payloads.put(context.writer, context.tables.execution_payloads, execution_key, b"")
+        failed = rows.changed_execution(failed, payload_bytes=0)
     status, retry_ms = FAIL[execution_row[_STATUS]], context.now_ms + failure.retry_after_ms
     schedule_retry(context, execution_key, failed, status, retry_ms, _first_began_ms(execution_row), failure.error)
 
