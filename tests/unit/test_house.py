@@ -61,6 +61,44 @@ STATE_ROOMS = {
     "results": set(),
 }
 
+# The modules, by directory, that carry an ordinary execution from its create to its removal, including those of rounds
+# and batches. When you split one of them, list the new module too.
+HOT_PATH = {
+    "api": "core_gate",
+    "api/access": "guard",
+    "api/calls": "interceptor",
+    "api/executions": "worker_service",
+    "api/jobs": "admission convert creator interning_ahead messages send_batches",
+    "api/schedules": "recurrence",
+    "client": "context",
+    "client/calls": "coalescing create_calls",
+    "client/messages": "convert",
+    "client/transport": "send_streams",
+    "client/worker": "ack_buffer credit handlers leases link loop_watch processes runners session streams threads",
+    "dispatch": (
+        "fire_loop leader_duties lease_pace lease_planner merging pacing pending placement reclaim_loop rounds "
+        "urgency worker_messages worker_stream"
+    ),
+    "model": "retry schedule transitions",
+    "node": "core",
+    "raft": "command_queue consensus gathering log replica replication wire",
+    "state": "context machine merging",
+    "state/commands": "acknowledge create create_many deadlines fail fire granting joined_leases lease retention",
+    "state/memory": "profile_columns",
+    "state/rules": "expiry row_budget",
+    "state/rules/creation": "checks new_jobs",
+    "state/rules/executions": "batch_failures completions lease_blocks reports retries run_times",
+    "state/rules/firing": "fire_plan fire_singly",
+    "state/rules/occurrences": "skipped",
+    "state/rules/retention": "expired_executions removal",
+    "state/scheduler": "allocation lanes ready selector worker_groups",
+    "store": "arrays rows writer",
+    "store/due": "ranges writing",
+    "store/executions": "batch values writing",
+    "store/jobs": "job_heads job_table profile_rows",
+    "store/queues": "ready_blocks",
+}
+
 TOP_LEVEL = {
     ".ci",
     ".gitattributes",
@@ -231,11 +269,7 @@ def test_every_check_of_the_level_names_what_differs() -> None:
 
 
 def test_the_hot_path_has_only_the_known_checks_of_the_level() -> None:
-    """The hot path is the files that ARCHITECTURE.md names in the life of an execution, in rounds and in batches."""
-    text = (ROOT / "ARCHITECTURE.md").read_text()
-    sections = text[text.index("## The life of one execution") : text.index("## Find a decision")]
-    files = set(re.findall(r"`(\w+/[\w/]+\.py)`", sections))
-    files |= {"state/commands/fail.py", "state/rules/executions/lease_blocks.py", "state/rules/executions/run_times.py"}
+    files = [f"{directory}/{module}.py" for directory, modules in HOT_PATH.items() for module in modules.split()]
     differences = level_differences()
     checks = {file: differences & set(re.findall(r"levels\.(\w+)", (PACKAGE / file).read_text())) for file in files}
     assert {file: names for file, names in checks.items() if names} == {

@@ -6,5 +6,6 @@
 * Job settings and bounds on input: `job_settings`, `limits`. Errors with their gRPC status: `errors`.
 * The state diagram of an execution: `transitions`. Backoff: `retry`. Dependency rules and cycle detection: `dag`.
 * Isolation of an execution that crashes workers: `suspicion`. Thresholds for free disk space: `disk_capacity`.
+* Which lost leases count against an execution: `losses`. The numbers by which circuits open: `circuit_settings`.
 * The version gate for rolling upgrades: `levels`. Roles and grants: `grants`.
 """

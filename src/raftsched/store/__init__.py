@@ -7,4 +7,15 @@ Layouts are written as `table: key -> value`, with integer types such as u32, bi
 otherwise. A *row* is one key with its value.
 A *column* is a byte string of fixed-width values, usually 8-byte ids. "From level 2 on" refers to the
 cluster's level, the replicated version number that selects stored formats (model/levels.py).
+
+Commands work on many jobs or executions at once, as NumPy arrays (`arrays.py`). These modules have the two forms:
+
+| Data                             | In a command                      | In the store                                |
+|----------------------------------|-----------------------------------|---------------------------------------------|
+| executions and small results     | `executions/batch.py`             | appended blocks: `executions/writing.py`    |
+| large results and errors         | lists of bytes                    | appended separately: `executions/values.py` |
+| job fields that change each tick | `jobs/job_heads.py`               | pages of adjacent jobs: `jobs/job_table.py` |
+| profiles                         | `state/memory/profile_columns.py` | three ids each: `jobs/profile_rows.py`      |
+| due jobs and retries             | `due/ranges.py`                   | sorted arrays: `due/writing.py`             |
+| ready executions                 | `state/scheduler/lanes.py`        | appended blocks: `queues/ready_blocks.py`   |
 """

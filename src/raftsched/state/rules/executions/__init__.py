@@ -4,4 +4,5 @@
 * `failures` chooses between a retry and a dead letter; `batch_failures` is its fast path. `retries` ends a backoff.
 * `revoke` cancels an execution in any state. Every terminal transition is reported through `completions`.
 * `unfinished` finds a job's executions that are in flight. `gaps` keeps a job's history linked across deletions.
+* `at_most_once` decides whether a lost attempt may have begun. `stopping_handlers` covers those that outlast a lease.
 """
