@@ -25,6 +25,8 @@ async def test_a_broken_worker_gets_only_probes_until_it_is_repaired(
     ):
 
         async def are_ejected(*handlers: str) -> bool:
+            """Whether the broken worker is ejected for exactly these handlers, and the healthy one for none."""
+            # Workers are listed by session id, so the healthy one, which has registered first, comes first.
             return [one.ejected_handlers async for one in client.workers(queue=name)] == [(), handlers]
 
         async def have_succeeded() -> bool:

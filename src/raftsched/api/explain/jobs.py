@@ -55,7 +55,10 @@ def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         state = (
             explain_annotations(ctx, job, registered_plan(ctx.view, job), after_ms, job.row.scheduled_for_ms) + state
         )
-    found = last + state if is_normal and last and reason_of(last[0]) != "SUCCEEDED" else state + last
+    # `state` explains what the next occurrence waits for, and `last` what became of the latest one. The state comes
+    # first, unless it shows no problem and the latest occurrence has not succeeded.
+    is_last_first = is_normal and last and reason_of(last[0]) != "SUCCEEDED"
+    found = last + state if is_last_first else state + last
 
     unfinished = [record for record in recent if record.row.status not in TERMINAL]
     limits_overlap = job.profile.overlap != job_pb2.OVERLAP_POLICY_ALLOW or job.profile.overlap_limit
@@ -93,7 +96,11 @@ def explain_unfinished(ctx: ExplainContext, job: JobRecord) -> list[Explanation]
 
 
 def _runs_with_orphans(ctx: ExplainContext, job: JobRecord) -> list[int]:
-    """Returns the oldest such run of the job, and of each job that it has replaced."""
+    """Returns the ids of runs that still count against the job's overlap policy because they have orphans.
+
+    An orphan is an unfinished child whose parent has ended (state/rules/children/orphans.py). The result has at most
+    one run, the oldest, of this job and of each job that it has replaced.
+    """
     jobs = keys.pack_id(job.id), *predecessors.predecessors_of(ctx.view, keys.pack_id(job.id))
     return [run for one in jobs for run in islice(orphan_rows.runs(ctx.view, one), 1)]
 

@@ -1,6 +1,9 @@
 """Estimates the demand of queues: the executions that could be leased now, and the slots that were busy recently.
 
 Autoscalers need these figures instead of the backlog: more workers cannot run work that a pause or a limit blocks.
+
+A *slot* here is a worker's capacity to run one handler. A *limit slot* is unrelated: it is the number by which the
+scheduler identifies what a limit applies to, such as a queue or a handler (state/scheduler/limits.py).
 """
 
 import math
@@ -23,8 +26,9 @@ MAX_LEASABLE = 100_000
 IDLE_AFTER_MS = 300_000
 # Workers report the run times, so their sum can be anything.
 _MAX_RECENT = 1_000_000
-# Turns a handler's slot into one that only its lanes under an open circuit share.
-_FAILING = 1 << 64
+# A handler's lanes under an open circuit share one capacity, in addition to any limit of the handler. Its limit slot is
+# the handler's with this bit set, so that the two capacities are counted separately.
+_OPEN_CIRCUIT_BIT = 1 << 64
 
 
 def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms: int) -> int:
@@ -39,7 +43,7 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
     failing = {one.scope._replace(namespace=0): one.most_leased for one in limits.circuits.described().values()}
     for lane, count in waiting:
         capacities = _capacities(lane, limits, failing, now_ms)
-        admitted = min([count, *(capacity - taken[slot] for slot, capacity in capacities.items())])
+        admitted = min([count, *(capacity - taken[limit_slot] for limit_slot, capacity in capacities.items())])
         if admitted > 0:
             taken.update(dict.fromkeys(capacities, admitted))
             total += admitted
@@ -49,21 +53,26 @@ def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms:
 
 
 def _capacities(lane: bytes, limits: Limits, failing: dict[Scope, int], now_ms: int) -> dict[int, int]:
-    """Returns the remaining capacity of each limit that applies to the lane, by the limit's slot."""
+    """Returns the remaining capacity of each limit that applies to the lane, by its limit slot.
+
+    `failing` has the scope of each open circuit, with the most executions that were leased at one of its failures.
+    """
     handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
     tenant = keys.unpack_small_id(lane[lane_keys.LANE_TENANT])
-    slots = queue_slot(queue := lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
+    limit_slots = queue_slot(queue := lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
     capacities = {
-        slot: capacity for slot in slots if (capacity := limits.configured_capacity(slot, now_ms)) is not None
+        limit_slot: capacity
+        for limit_slot in limit_slots
+        if (capacity := limits.configured_capacity(limit_slot, now_ms)) is not None
     }
     if failing and (covering := failing.keys() & {Scope(queue), Scope(tenant=tenant), *_of_handler(handler, tenant)}):
         # Probes and the recovery need the slots that the handler had when it began to fail.
-        slot = handler_slot(handler)
-        capacities[_FAILING | slot] = max(1, max(map(failing.__getitem__, covering)) - limits.leased(slot))
+        limit_slot, most_leased = handler_slot(handler), max(map(failing.__getitem__, covering))
+        capacities[_OPEN_CIRCUIT_BIT | limit_slot] = max(1, most_leased - limits.leased(limit_slot))
     if concurrency_key:
         # A lane's key does not have the rate, so a rate counts only while its bucket is empty.
-        is_empty = limits.key_buckets.lacks_token(slot := key_slot(concurrency_key), now_ms)
-        capacities[slot] = 0 if is_empty else limits.key_capacity(concurrency_key, concurrency_limit)
+        is_empty = limits.key_buckets.lacks_token(limit_slot := key_slot(concurrency_key), now_ms)
+        capacities[limit_slot] = 0 if is_empty else limits.key_capacity(concurrency_key, concurrency_limit)
     return capacities
 
 

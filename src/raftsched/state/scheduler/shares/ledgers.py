@@ -4,8 +4,10 @@ A *ledger* is the tree of accounts for one resource: its root, and below that qu
 ledger's key is that of its root, and has the `Resource` in its lowest bits. A member's key is a hash of its parent's
 key, plus its own id.
 
-Invariant: the keys of different ledgers differ, but for a collision of hashes. Replicas count the leases of different
-resources (accounts.py), so they would not agree on an account that two resources share.
+Invariant: no key belongs to two ledgers, unless hashes collide. Replicas depend on that to agree. Each replica counts
+leased executions by key, in memory (accounts.py), and may go on counting for resources that are no longer contended. So
+one replica may count for tenants' limits while another, which has just restarted, does not. If a tenant's ledger shared
+a key with a worker pool's, the two replicas would find different counts under that key, and grant different leases.
 """
 
 from enum import IntEnum
@@ -57,7 +59,10 @@ def lane_ids(handlers: Ints, namespaces: Ints, fifo: Ints) -> Ints:
 
 
 def handler_keys(ledgers: Ints, lanes: Ints) -> Ints:
-    """Returns the keys of the accounts that cover a handler across a whole ledger. They stand in for unknown lanes."""
+    """Returns the keys of the accounts that cover a handler across a whole ledger, for the ids from `lane_ids`.
+
+    A lane without an account of its own, such as a new tenant's, takes its expected slot time from this account.
+    """
     return ledgers + lanes
 
 
