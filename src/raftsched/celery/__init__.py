@@ -27,6 +27,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 | `celery worker` | `bootstep.py`         | joining the worker's start, event loop and shutdown                  |
 |                 | `internals.py`        | all other use of Celery's undocumented parts                         |
 |                 | `intake.py`           | the way of a job from its lease to the pool, and its outcome         |
+|                 | `failures.py`         | a task's error as its job's outcome                                  |
 |                 | `helper.py`           | starting the helper process; `protocol.py` has what the two say      |
 |                 | `beat/entries.py`     | reading `beat_schedule`, and sending the task of a tick              |
 |                 | `beat/translation.py` | Celery's schedules as the cluster's                                  |

@@ -36,6 +36,7 @@ from celery.platforms import EX_FAILURE
 from raftsched.celery import helper, internals, messages, protocol, revokes
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.broker import TASK_PATIENCE_S, Broker
+from raftsched.celery.failures import failure
 from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.messages import Message
@@ -298,7 +299,7 @@ class Intake:
         self._post_settlement(delivery_tag, SUCCEEDED)
 
     def rejected(self, delivery_tag: object, *, requeue: bool) -> None:
-        refusal = internals.failure(End.DEAD_LETTER, Reject("the consumer has rejected the message"))
+        refusal = failure(End.DEAD_LETTER, Reject("the consumer has rejected the message"))
         self._post_settlement(delivery_tag, Outcome(End.REQUEUED, "requeued by its consumer") if requeue else refusal)
 
     def _post_settlement(self, delivery_tag: object, outcome: Outcome) -> None:
@@ -433,7 +434,7 @@ class Intake:
             delivery = Delivery(lease, message, not attempts_left, start_key)
             messages.limit_eta(delivery.message, scheduled_for)
         except ValueError as error:
-            self._report(lease, internals.failure(End.DEAD_LETTER, error))
+            self._report(lease, failure(End.DEAD_LETTER, error))
             return
         self._run_posted()
         if (earlier := self._by_execution.get(lease[0])) is not None and earlier.stage not in (Stage.CLAIMED, *_BEGUN):
@@ -466,7 +467,7 @@ class Intake:
         except Exception as error:
             # Celery would end with this error, and so would each worker that leases the job next.
             logger.exception("Celery cannot accept the execution %d", delivery.lease[0])
-            self._end(delivery, internals.failure(End.RETRIED, error))
+            self._end(delivery, failure(End.RETRIED, error))
 
     def _adopt(self, delivery: Delivery, lease: Lease) -> None:
         """Continues a task under a new lease. It has lost the earlier one, for example in a network partition."""
@@ -493,7 +494,7 @@ class Intake:
             outcome = decide()
         except Exception as error:
             logger.exception("the state of the task %s cannot be stored", delivery.request.id)
-            outcome = internals.failure(End.RETRIED, error)
+            outcome = failure(End.RETRIED, error)
         if outcome is not None:
             self._end(delivery, outcome)
 
@@ -575,7 +576,7 @@ class Intake:
 
     def _on_refused(self, message: Any, exc: BaseException | None, **_signal: object) -> None:
         if exc is not None and (delivery := self._by_tag.get(message.delivery_tag)) is not None:
-            self._end(delivery, internals.failure(End.DEAD_LETTER, exc))
+            self._end(delivery, failure(End.DEAD_LETTER, exc))
 
     # --- the end of a delivery ---
 

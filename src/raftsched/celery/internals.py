@@ -6,10 +6,9 @@ sender_internals.py.
 """
 
 import logging
-import traceback
 import uuid
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial, wraps
 from typing import Any
 
@@ -19,18 +18,11 @@ from celery.backends.base import DisabledBackend
 from celery.concurrency.asynpool import AsynPool
 from celery.exceptions import Ignore, OperationalError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
-from celery.utils.time import maybe_make_aware
 
 from raftsched.celery import sends
+from raftsched.celery.failures import failure, heading_of, noted_retry, task_failure
 from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
 from raftsched.celery.results.backend import Backend
-from raftsched.client.messages.failure_reports import (
-    LAST_ATTEMPT_CLASS,
-    MAX_CLASSES,
-    MAX_ERROR_BYTES,
-    class_names,
-    truncate,
-)
 
 logger = logging.getLogger(__name__)
 
@@ -41,7 +33,6 @@ WorkerConsumer = Any
 # A celery.beat.ScheduleEntry.
 BeatEntry = Any
 
-_HEADING_BYTES = 1_024
 # The errors with which a pool reports the end of a task's process.
 _KILLED = (WorkerLostError, Terminated, SystemExit, KeyboardInterrupt)
 _RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had finished or is retried")
@@ -263,42 +254,6 @@ def _sending_callbacks_once(backend: Any) -> Any:
     return backend
 
 
-def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
-    """Describes a task's final error. Unless that is a rejection, the worker or a service may be broken."""
-    outcome = failure(End.DEAD_LETTER, error, info)
-    if isinstance(error, Reject):
-        return outcome
-    return outcome._replace(classes=(*outcome.classes[: MAX_CLASSES - 1], LAST_ATTEMPT_CLASS))
-
-
-def note_retry(task: Task, retry: Retry, info: ExceptionInfo) -> None:
-    """Describes a retry's cause in the task's own process. `info` then takes that to the main process.
-
-    Pickling would drop an error that the task was only handling, and the main process may be unable to import it. A
-    retry without a cause is only polling.
-    """
-    cause, when = retry.__context__ if retry.exc is None else retry.exc, retry.when
-    if isinstance(when, datetime):
-        when = (maybe_make_aware(when) - datetime.now(UTC)).total_seconds()
-    if isinstance(cause, BaseException) and not isinstance(cause, (Retry, Ignore, *task.throws)):
-        delay_s = when if isinstance(when, int | float) else 0.0
-        info.raftsched_outcome = failure(End.HANDED_OVER, cause, info)._replace(delay_s=delay_s)
-
-
-def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
-    """Describes an error. `info` has its original class even if the pool had to replace the error to pickle it."""
-    classes = class_names(error if info is None or end is End.HANDED_OVER else info.type)
-    heading = _heading(classes[0], error)
-    frames = b"" if info is None else info.traceback.encode(errors="replace")[_HEADING_BYTES + 1 - MAX_ERROR_BYTES :]
-    return Outcome(end, f"{heading}\n{frames.decode(errors='ignore')}" if frames else heading, classes)
-
-
-def _heading(class_name: str, error: BaseException) -> str:
-    # Unlike `str`, this survives an error whose `__str__` raises.
-    message = str(traceback.TracebackException.from_exception(error, limit=0))
-    return truncate(f"{class_name}: {message}" if message else class_name, _HEADING_BYTES)
-
-
 class Watch:
     """Finds out how a request ends, by wrapping the callbacks through which the pool tells it.
 
@@ -387,10 +342,10 @@ class Watch:
             return RETURNED
         if self._is_requeued:
             return failure(End.REQUEUED, error) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
-        if isinstance(noted := getattr(info, "raftsched_outcome", None), Outcome):
+        if noted := noted_retry(info):
             return noted
         if isinstance(error, (Retry, Ignore, *request.task.throws)):
-            return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
+            return Outcome(End.SUCCEEDED, heading_of(type(error).__name__, error))
         return task_failure(error, info)
 
 

@@ -90,6 +90,6 @@ def embedded_beat(worker: Any) -> Any:
 @signals.task_retry.connect  # type: ignore[untyped-decorator]
 def _on_retry(sender: Any, reason: Any, einfo: Any, **_signal: object) -> None:
     """It is connected here, because a pool's process that is spawned instead of forked knows only how to send."""
-    from raftsched.celery import internals
+    from raftsched.celery import failures
 
-    internals.note_retry(sender, reason, einfo)
+    failures.note_retry(sender, reason, einfo)

@@ -8,8 +8,9 @@ import pytest
 from billiard.einfo import ExceptionInfo
 from celery.exceptions import Reject, Retry
 
+from raftsched.celery.failures import note_retry, task_failure
 from raftsched.celery.helper_process.requeues import pause_ms
-from raftsched.celery.internals import Watch, note_retry, task_failure
+from raftsched.celery.internals import Watch
 from raftsched.celery.protocol import End, Outcome
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
 
