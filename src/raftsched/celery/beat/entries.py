@@ -10,6 +10,7 @@ from celery import Celery
 from raftsched.celery import internals, sends
 from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.beat.translation import NeedsBeat, timing_of
+from raftsched.celery.failures import failure
 from raftsched.celery.internals import BeatEntry
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import End, Outcome
@@ -89,5 +90,5 @@ class PlainEntries:
             with sends.repeatable(task_id):
                 internals.send_entry(self._app, self.entries[job], task_id)
         except Exception as error:  # noqa: BLE001 - Celery has logged it, and the tick fails with it
-            return internals.failure(End.RETRIED, error)
+            return failure(End.RETRIED, error)
         return Outcome(End.SUCCEEDED, f"sent {task_id}")
