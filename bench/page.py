@@ -97,16 +97,57 @@ def drain_s(point: Json) -> str:
 
 @block
 def headline() -> str:
-    one, three = read("midnight.json")["points"]
+    """Returns the README's figures: a table whose rows name their releases, because they come from separate runs."""
+    costs, burst = read("schedule_costs.json"), read("schedules.json")["systems"]["raftsched"]
+    elapsed_us = {row["call"]: row["cost"]["elapsed_us"] for row in costs["rows"]}
     alone, light = sent("send-alone")["raftsched"], sent("send-light")["raftsched"]
-    return wrapped(
-        f"On {measured_on(runs_of([one, three]))}, shared with {one['workers']} workers whose handlers take "
-        f"{one['handler_ms']:g} ms, one node runs {one['backlog']:,} mixed jobs in {drain_s(one)}, and three nodes in "
-        f"{drain_s(three)}. A lone sender that waits for each response sends {number(alone['per_s'])} jobs a second to "
-        f"one node. A send takes {middle(alone['runs'], lambda run: run['send_ms']['p50'])} ms at the median, and "
-        f"{middle(light['runs'], lambda run: run['send_ms']['p50'])} ms while workers run {light['rate']} jobs a "
-        "second."
-    )
+    alone_ms, light_ms = (middle(point["runs"], lambda run: run["send_ms"]["p50"]) for point in (alone, light))
+    kills = read("failover.json")
+    resumed_ms = kills["first_dispatch_after_kill_ms"]
+    one, three = read("midnight.json")["points"]
+    target_s = 60
+    missed = any(median(run["drain_s"] for run in point["runs"]) > target_s for point in (one, three))
+    figures: list[tuple[str, str, list[Json]]] = [
+        (
+            f"{costs['count']:,} schedules on one node",
+            f"Importing them takes {number(elapsed_us['import'] * costs['count'] / 1e6)} s. Editing one takes "
+            f"{number(elapsed_us['edit'] / 1e3)} ms, and listing one user's takes "
+            f"{number(elapsed_us['list'] / 1e3)} ms.",
+            [costs],
+        ),
+        (
+            f"{burst['registered']:,} schedules due at the same instant, on one node",
+            f"The last handler starts {number(burst['late_s']['max'])} s after the due time.",
+            [burst],
+        ),
+        (
+            "Sending a job to one node",
+            f"The median send takes {alone_ms} ms, so one sender in a loop sends {number(alone['per_s'])} jobs a "
+            f"second. It takes {light_ms} ms while workers run {light['rate']} jobs a second.",
+            runs_of([alone, light]),
+        ),
+        (
+            f"Failover: the leader of three nodes is killed, {kills['kills']} times",
+            f"Jobs start again after {number(resumed_ms['p50'])} ms at the median, and {number(resumed_ms['max'])} ms "
+            f"at worst. Of {kills['targets']:,} executions, {kills['lost']} were lost and {kills['duplicates']} ran "
+            "twice.",
+            [kills],
+        ),
+        (
+            f"The *midnight*: {one['backlog']:,} jobs due in one second, for {one['workers']} workers whose handlers "
+            f"take {one['handler_ms']:g} ms",
+            f"One node drains them in {drain_s(one)}, and three nodes in {drain_s(three)}. The target of {target_s} s "
+            f"is {'missed' if missed else 'met'}.",
+            runs_of([one, three]),
+        ),
+    ]
+    rows = [
+        f"| {load} | {result} | {', '.join(sorted({run['version'] for run in runs}))} |\n"
+        for load, result, runs in figures
+    ]
+    machines = {"{cores} cores ({processor})".format(**run["machine"]) for *_, runs in figures for run in runs}
+    setting = wrapped(f"All nodes, workers and senders shared one machine with {' or '.join(sorted(machines))}.")
+    return f"{setting}\n| Load | Result | Measured on |\n|---|---|---|\n{''.join(rows)}"
 
 
 @block

@@ -118,17 +118,14 @@ def test_a_program_prints_what_its_last_comment_says(program: Path) -> None:
 
 @pytest.mark.suite("long")
 @pytest.mark.cluster
-@pytest.mark.parametrize("page", [README, QUICK_START], ids=relative)
-def test_a_first_job_runs(cluster: Cluster, page: Path) -> None:
-    blocks = code_blocks(page, "python")
-    Path("mail.py").write_text(blocks[0])
-    script = Path("send.py" if blocks[1:] else "mail.py")
-    script.write_text(blocks[-1])
+def test_the_first_job_of_the_readme_runs(cluster: Cluster) -> None:
+    (program,) = code_blocks(README, "python")
+    Path("mail.py").write_text(program)
     # A forked worker would not start in the reader's directory.
-    worker = Child(page.stem, ["worker", "mail:app", "--node", cluster.addresses[1]], Path("worker.log"))
+    worker = Child("worker", ["worker", "mail:app", "--node", cluster.addresses[1]], Path("worker.log"))
     worker.start()
     try:
-        assert output_of(str(script)) == ["hello, Ada"]
+        assert output_of("mail.py") == ["hello, Ada"]
     finally:
         worker.kill()
 
