@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from celery import Celery, _state, signals, states
+from celery.exceptions import Retry
 from celery.result import barrier
 
 # The local variable that holds a celery.beat.Service, by the module and name of a function, and whether it has started.
@@ -88,8 +89,12 @@ def embedded_beat(worker: Any) -> Any:
 
 
 @signals.task_retry.connect  # type: ignore[untyped-decorator]
-def _on_retry(sender: Any, reason: Any, einfo: Any, **_signal: object) -> None:
-    """It is connected here, because a pool's process that is spawned instead of forked knows only how to send."""
-    from raftsched.celery import failures
+def _on_retry(sender: Any, reason: object = None, einfo: Any = None, **_signal: object) -> None:
+    """It is connected here, because a pool's process that is spawned instead of forked knows only how to send.
 
-    failures.note_retry(sender, reason, einfo)
+    Celery also sends this signal for a task that it cancels, without `reason` and `einfo`.
+    """
+    if isinstance(reason, Retry) and einfo is not None:
+        from raftsched.celery import failures
+
+        failures.note_retry(sender, reason, einfo)

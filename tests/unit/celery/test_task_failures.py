@@ -6,9 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 from billiard.einfo import ExceptionInfo
+from celery import signals
 from celery.exceptions import Reject, Retry
 
-from raftsched.celery.failures import note_retry, task_failure
+from raftsched.celery.failures import task_failure
 from raftsched.celery.helper_process.requeues import pause_ms
 from raftsched.celery.internals import Watch
 from raftsched.celery.protocol import End, Outcome
@@ -28,7 +29,7 @@ def outcome_of(retry: Retry, handled: Exception | None = None) -> Outcome:
         raise retry
     except Retry:
         retry.__context__ = handled
-        note_retry(task, retry, info := ExceptionInfo())
+        signals.task_retry.send(task, reason=retry, einfo=(info := ExceptionInfo()))
     info = pickle.loads(pickle.dumps(info))
     return Watch(Mock(task=task), Mock())._outcome_of(info.exception, info)
 
@@ -53,6 +54,11 @@ def test_only_the_description_of_a_handled_error_leaves_the_tasks_process() -> N
             raise AssertionError("the error was pickled")
 
     assert "OfAPlugin: down" in outcome_of(Retry(), OfAPlugin("down")).text
+
+
+def test_the_signal_for_a_cancelled_task_raises_nothing() -> None:
+    responses = signals.task_retry.send(Mock(), request=Mock(), einfo=None)
+    assert {response for _, response in responses} == {None}
 
 
 @pytest.mark.parametrize(

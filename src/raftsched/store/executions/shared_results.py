@@ -3,8 +3,8 @@
     a *shared result*: 0xFE, token u64, offset u64, size u32, then the start of the stored result
 
 The stored result (blocks.py) is that start, followed by `size` bytes of the output (output_rows.py) from `offset` on.
-The start is the encoding and perhaps a heading. Those bytes belong to the output: they count towards its size, and once
-the size budget has cut them off, the result counts as removed.
+The start is the encoding and perhaps a heading. The shared bytes count only towards the size of the output. Once the
+size budget has cut them off, the result counts as removed.
 """
 
 import struct
