@@ -231,9 +231,10 @@ def _send(handler: str, **settings: object) -> job_pb2.CreateJobRequest:
 FAULTS = [name for name in vars(HalfDeadLinks) if not name.startswith("_") and name != "check"]
 
 
-def run_half_dead_links(fault: str, seed: int, directory: Path) -> None:
-    """Even seeds have five nodes. Raises Violation."""
+def run_half_dead_links(fault: str, seed: int, directory: Path) -> str:
+    """Returns the digest of the run's events. Even seeds have five nodes. Raises Violation."""
     with healthy_cluster(seed, directory, nodes=3 if seed % 2 else 5) as simulation, sdk_workers(simulation) as start:
         scenario = HalfDeadLinks(simulation, start, random.Random(f"half dead {seed}"))
         getattr(scenario, fault)()
         scenario.check()
+        return simulation.timeline.digest

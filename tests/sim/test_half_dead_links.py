@@ -18,6 +18,11 @@ def test_the_cluster_stays_available(tmp_path: Path, fault: str, seed: int) -> N
     run_half_dead_links(fault, seed, tmp_path)
 
 
+def test_a_seed_also_decides_what_the_sdks_workers_do(tmp_path_factory: pytest.TempPathFactory) -> None:
+    first, second = (run_half_dead_links("lossy_leader", 1, tmp_path_factory.mktemp("run")) for _ in range(2))
+    assert first == second
+
+
 @pytest.mark.parametrize(
     ("fault", "remedy", "replacement", "violation"),
     [

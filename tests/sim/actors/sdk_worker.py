@@ -21,6 +21,7 @@ import grpc.aio
 from raftsched import Worker
 from raftsched.client import errors
 from raftsched.client.calls.key_calls import KeyCalls
+from raftsched.client.transport import chance
 from raftsched.client.worker import link, runners, streams
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, Runner
@@ -216,9 +217,10 @@ def _replacements(simulation: Simulation) -> Iterator[tuple[object, str, object]
         return nullcontext(SimpleNamespace(stream_stream=lambda *_arguments, **_options: connect))
 
     for name, module in list(sys.modules.items()):
-        for real, fake in ((time, clock), (random, rng)) if name.startswith("raftsched.client.worker.") else ():
-            if getattr(module, real.__name__, None) is real:
-                yield module, real.__name__, fake
+        if name.startswith("raftsched.client.worker."):
+            for attribute, real, fake in (("time", time, clock), ("chance", chance, rng)):
+                if getattr(module, attribute, None) is real:
+                    yield module, attribute, fake
     yield link, "CreditPolicy", partial(link.CreditPolicy, clock=clock.monotonic)
     yield link, "HandlerCalls", partial(_HandlerCalls, simulation, rng)
     yield link, "LoopWatch", lambda *_arguments, **_options: None
