@@ -20,7 +20,7 @@ from raftsched.celery.broker import is_in_task
 from raftsched.celery.results import deferred, read_ahead, store, waiting
 from raftsched.celery.results.callbacks import Callbacks
 from raftsched.celery.results.chords import Chords
-from raftsched.celery.results.progress import Progress
+from raftsched.celery.results.progress import NOT_STARTED, Progress
 from raftsched.celery.results.store import BackendUnavailable, Store, keep_of, name_of
 from raftsched.client.errors import RaftschedError
 from raftsched.client.types.key_values import KeyValue, KeyWrite
@@ -29,9 +29,6 @@ logger = logging.getLogger(__name__)
 
 # Celery's record of a task: "status", "result", "traceback" and more.
 Meta = dict[str, Any]
-
-# A revoke leaves any other state to the worker that runs the task.
-_NOT_STARTED = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
 
 # Set while Celery ends a task: the requests that have joined their chords together with their results.
 _joined: ContextVar[list[Any] | None] = ContextVar("joined", default=None)
@@ -162,7 +159,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def _restoring_write(self, outcome: KeyWrite, found: KeyValue) -> list[KeyWrite]:
         """Below level 7, a killed task's last write may have replaced the outcome that its worker has just stored."""
-        is_progress = not found.final and self._status_of(found.value) not in (*states.READY_STATES, *_NOT_STARTED)
+        is_progress = not found.final and self._status_of(found.value) not in (*states.READY_STATES, *NOT_STARTED)
         return [outcome] if is_progress else []
 
     def _progress_of(self, key: str) -> Progress:
@@ -211,7 +208,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             return super().mark_as_revoked(task_id, reason, *args, **kwargs)
 
     def _revoking_write(self, task_id: str, reason: str, found: KeyValue) -> list[KeyWrite]:
-        if self._status_of(found.value) not in _NOT_STARTED:
+        """Leaves the state of a task that has started to the worker that runs it."""
+        if self._status_of(found.value) not in NOT_STARTED:
             return []
         error = self.encode_result(TaskRevokedError(reason), states.REVOKED)
         meta = self._encode_meta(task_id, error, states.REVOKED, None, None)

@@ -26,9 +26,11 @@ logger = logging.getLogger(__name__)
 _TIGHT_GAP_S = 0.01
 # A tight loop first waits this long for its writes. So each state of a short burst is stored.
 _BURST_S = 0.5
+# The states of a task that is waiting for a run.
+NOT_STARTED = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
 # If an outage has kept a run from reading its key, it takes these states for older than its own. Any other may be an
 # abort. Many applications store SENT when they send a task.
-_BEFORE_A_RUN = (states.RETRY, states.RECEIVED, states.REJECTED, states.PENDING, "SENT")
+_BEFORE_A_RUN = (*NOT_STARTED, "SENT")
 
 
 class Progress:
