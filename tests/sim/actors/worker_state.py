@@ -128,6 +128,10 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 results=[result.returned.encode()] if result.returned else [],
                 result_encodings=[encoding_of(leased.execution)] if result.returned else [],
             )
+            if leased.keeps_long_output and len(result.returned) > 500:
+                # As with a command, the result repeats the end of the output, so the store shares it.
+                note = message.ack.notes.add(token=leased.token, execution_id=leased.execution)
+                note.output, note.output_kind = f"a line\n{result.returned}", worker_pb2.OUTPUT_KIND_FINAL
     else:
         message.fail.sequence = sequence
         for result in batch:

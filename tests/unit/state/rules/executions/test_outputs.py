@@ -1,5 +1,6 @@
 """An attempt keeps both ends of its output within bounds, and checkpoints never outlive what supersedes them."""
 
+from contextlib import closing
 from itertools import permutations
 from pathlib import Path
 
@@ -9,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.worker_messages import note_commands
-from raftsched.internal.v1.command_pb2 import CloseSession, Evict, KeepNotes, RetryNow
+from raftsched.internal.v1.command_pb2 import CloseSession, Evict, KeepNotes, RetryNow, SetLevel
 from raftsched.model import levels, limits
 from raftsched.model.errors import ProtocolViolation, ResultRemoved
 from raftsched.state.queries.executions import get_execution, get_result, output_of
@@ -139,6 +140,26 @@ def test_the_size_budget_removes_a_shared_result_only_if_it_is_large(node: Node)
     with pytest.raises(ResultRemoved):
         get_result(node.machine.view(), 1)
     assert get_result(node.machine.view(), 2)[0] == END[-3_000:]
+
+
+def test_results_are_shared_from_level_7_on_and_survive_a_restart(tmp_path: Path) -> None:
+    def stored_bytes() -> int:
+        return sum(len(piece) for _, piece in node.table("execution_values"))
+
+    node = Node(tmp_path, level=levels.SHARED_RESULTS - 1)
+    token = node.run(node.open_session(), 3).token
+    succeed(node, token, LONG, END, 1)
+    assert (before := stored_bytes()) > len(END)
+    # The second output arrives before the rise, and its result after it.
+    send(node, token, OUTPUT_KIND_FINAL, LONG, 2)
+    node.do(SetLevel(level=levels.SHARED_RESULTS))
+    for execution in (2, 3):
+        succeed(node, token, LONG, END, execution)
+    assert stored_bytes() < before + 200
+    node.machine.commit()
+    node.reopen()
+    with closing(node.machine):
+        assert [get_result(node.machine.view(), execution) for execution in (1, 2, 3)] == [(END, 0)] * 3
 
 
 def test_a_child_keeps_its_result_apart_from_its_output(node: Node) -> None:
