@@ -23,7 +23,8 @@ def host_problems(hosts: Sequence[Host]) -> list[HealthProblem]:
 
 def _describe_host(host: Host) -> HealthProblem:
     next_step = "Start its worker. If the host is gone for good, remove its jobs, or pause its queue."
-    command = command_with_name("hosts --host", host.name)
+    scope = "" if host.namespace == "default" else f" --namespace {host.namespace}"
+    command = command_with_name(f"hosts{scope} --host", host.name)
     return problem("NO_WORKER", host.problem, next_step, command, queue=host.name, handler=host.handler)
 
 

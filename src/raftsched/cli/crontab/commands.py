@@ -1,7 +1,8 @@
 """`raftsched crontab import`: reads the options and the file, and registers each line as a recurring shell job."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import timedelta
+from functools import cache
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -11,7 +12,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.crontab.apply_file import read_written, write_plan
 from raftsched.cli.crontab.file import DIALECTS, Crontab, Entry, Remark, parse_crontab
 from raftsched.cli.crontab.jobs import ImportOptions, default_source, is_system_crontab, name_notes
-from raftsched.cli.crontab.kept_options import OPTION_NAMES
+from raftsched.cli.crontab.kept_options import OPTION_NAMES, kept_dialect
 from raftsched.cli.crontab.plans import ImportPlan, plan_import
 from raftsched.cli.crontab.report import report_of
 from raftsched.cli.crontab.rollout import Mode, Outcome, Rollout
@@ -151,7 +152,7 @@ def import_crontab(
     line was accepted, or if an existing job differs from its line or from the options.
 
     The jobs differ from cron's in three ways. A tick is skipped while the line's previous run continues, unless you
-    give --overlap allow. After an outage, the latest missed tick runs if it is within the start deadline. Output is not
+    give --overlap allow. After an outage, one missed tick runs if it is within the start deadline. Output is not
     mailed: standard error raises an alert, unless MAILTO is empty or the comment `# stderr: ignore` is above the line.
     An exit status other than 0 fails the run, unless a comment such as `# harmless: 1, 24` lists it; MAILTO does not
     silence such a line. See docs/crontabs.md.
@@ -187,17 +188,22 @@ def import_crontab(
             start_deadline=None if start_deadline is None else timedelta(milliseconds=start_deadline),
             at_most_once=at_most_once is not False,
             at_most_once_grace=_delta(at_most_once_grace),
+            dialect=dialect,
             is_source_local=not source,
             omitted=_omitted(reset),
         )
         _check_options(options, is_written=write is not None)
-        parsed = _read(file, system, user, dialect, sync=mode.sync)
+        read = _reader(file, system, user, sync=mode.sync)
+        # A bad file is refused before the cluster is asked.
+        read(dialect)
         written = read_written(write, options, mode.move_from) if write else []
         if dry_run:
+            parsed = read(kept_dialect(options, written))
             outcome = Outcome(plan_import(parsed, options, written))
         else:
             with connection.client(namespace) as client, progress(connection, "importing") as show:
                 rollout = Rollout(client, options, mode, show, written)
+                parsed = read(kept_dialect(options, rollout.earlier_jobs()))
                 outcome = rollout.run(parsed, lambda planned: _check_names(planned, mode) if write else None)
         warnings = [*parsed.passwords]
         if write:
@@ -233,28 +239,33 @@ def _check_options(options: ImportOptions, *, is_written: bool) -> None:
         raise Failure(f"--queue: {error.message}", exit_code=USAGE, reason="INVALID_FIELD", field="queue") from error
 
 
-def _read(file: Path, system: bool | None, user: str | None, dialect: str | None, *, sync: bool) -> Crontab:
+def _reader(file: Path, system: bool | None, user: str | None, *, sync: bool) -> Callable[[str | None], Crontab]:
+    """Returns a function that parses the file in a dialect. It reads the file once, since that may be a pipe."""
     user_column = is_system_crontab(file) if system is None else system
     if user_column and user:
         raise Failure("--user is for files without a user column", exit_code=USAGE)
-    try:
-        content = read_file(file, _MAX_FILE_MIB)
-        notes = name_notes(file, dialect)
-        parsed = parse_crontab(content, system=user_column, dialect=dialect)
-    except ValueError as error:
-        raise Failure(f"{file}: {error}", exit_code=USAGE) from error
-    if sync and not decode_text(content).strip():
-        # An empty file usually means that the program which should have written it failed.
-        raise Failure(
-            f"{file} is empty, and --sync would cancel all jobs of its source",
-            exit_code=USAGE,
-            advice="to cancel them all, import a file that holds only a comment",
-        )
-    parsed.notes[:0] = notes
-    if system is None and not user_column:
-        _refuse_if_user_column(parsed.entries, has_user=bool(user))
-        parsed.notes += [] if user else user_notes(parsed.entries)
-    return parsed
+    content = cache(lambda: read_file(file, _MAX_FILE_MIB))
+
+    @cache
+    def parse(dialect: str | None) -> Crontab:
+        try:
+            parsed = parse_crontab(content(), system=user_column, dialect=dialect)
+            parsed.notes[:0] = name_notes(file, dialect)
+        except ValueError as error:
+            raise Failure(f"{file}: {error}", exit_code=USAGE) from error
+        if sync and not decode_text(content()).strip():
+            # An empty file usually means that the program which should have written it failed.
+            raise Failure(
+                f"{file} is empty, and --sync would cancel all jobs of its source",
+                exit_code=USAGE,
+                advice="to cancel them all, import a file that holds only a comment",
+            )
+        if system is None and not user_column:
+            _refuse_if_user_column(parsed.entries, has_user=bool(user))
+            parsed.notes += [] if user else user_notes(parsed.entries)
+        return parsed
+
+    return parse
 
 
 def _refuse_if_user_column(entries: Sequence[Entry], *, has_user: bool) -> None:
@@ -286,7 +297,8 @@ def _write(path: Path, plan: ImportPlan, namespace: str, *, has_passwords: bool,
     if is_offline:
         warnings.append(
             f"{path} was written without asking the cluster. If this crontab has been imported before, its jobs may "
-            "have other names there; write the file with --plan or --sync instead of --dry-run"
+            "have other names there, and options such as --user that applying the file would remove; write it with "
+            "--plan or --sync instead of --dry-run"
         )
     return [Remark(0, "", warning) for warning in warnings]
 

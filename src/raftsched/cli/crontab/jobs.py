@@ -87,6 +87,8 @@ class ImportOptions:
     start_deadline: timedelta | None = None
     at_most_once: bool = False
     at_most_once_grace: timedelta | None = None
+    # The file has been read in this dialect. The jobs only record it.
+    dialect: str | None = None
     # No option has given the source, so it depends on the machine that runs the import.
     is_source_local: bool = False
     # The fields above that hold their default only until `kept_options.py` finds their value in an existing job.

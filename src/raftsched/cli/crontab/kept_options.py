@@ -11,7 +11,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from raftsched.cli.crontab.file import Crontab, Remark
+from raftsched.cli.crontab.file import DIALECTS, Crontab, Remark
 from raftsched.cli.crontab.jobs import START_DEADLINE, ImportedJob, ImportOptions
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import duration_ms
@@ -23,7 +23,7 @@ NEWER_SETTINGS = ("start_deadline", "at_most_once", "at_most_once_grace")
 # Maps each field of ImportOptions that is kept to the name of its option.
 OPTION_NAMES = {
     name: "tz" if name == "time_zone" else name.replace("_", "-")
-    for name in ("user", "time_zone", "overlap", "max_attempts", "run_timeout", "jitter", *NEWER_SETTINGS)
+    for name in ("user", "time_zone", "dialect", "overlap", "max_attempts", "run_timeout", "jitter", *NEWER_SETTINGS)
 }
 _MAX_NAMED_VALUES = 20
 # A job has a label for each option that differs from `_DEFAULTS`, so always one for the time zone.
@@ -33,6 +33,7 @@ _DEFAULTS = ImportOptions(source="", queue="", time_zone="", at_most_once=True)
 _PARSERS: dict[str, Callable[[str], Any]] = {
     "user": str,
     "time_zone": str,
+    "dialect": lambda text: DIALECTS[DIALECTS.index(text)],
     "overlap": lambda text: OverlapPolicy(text.upper()),
     "max_attempts": int,
     "at_most_once": lambda text: text != "false",
@@ -123,12 +124,17 @@ class KeptOptions:
         jitter = spec.jitter if isinstance(spec.jitter, timedelta) else timedelta()
         is_default = spec.start_deadline == START_DEADLINE + jitter
         values["start_deadline"] = None if is_default else spec.start_deadline or timedelta()
-        unknown = {name for name in NEWER_SETTINGS if job.has_hashed_name and not getattr(spec, name)}
+        unknown = {"dialect", *(name for name in NEWER_SETTINGS if job.has_hashed_name and not getattr(spec, name))}
         if not shell.command:
             unknown.add("user")
         if _has_cron_tz(job) and not self._trusts_every_zone:
             unknown.add("time_zone")
         return {name: values[name] for name in self._omitted - unknown}
+
+
+def kept_dialect(options: ImportOptions, jobs: Sequence[ImportedJob]) -> str | None:
+    """Returns the dialect in which to read the crontab of these jobs. Unlike other options, it precedes the reading."""
+    return KeptOptions(Crontab(), options, jobs).common.dialect
 
 
 def _has_record(job: ImportedJob) -> bool:

@@ -112,6 +112,11 @@ class Rollout:
                 continue
         raise Failure("other callers keep changing the jobs of this host", advice="repeat the command")
 
+    def earlier_jobs(self) -> Sequence[ImportedJob]:
+        """Returns the jobs whose options the import keeps."""
+        found = self._jobs(labels={SOURCE_LABEL: self._options.source})
+        return [job for job in found if job.host in self._hosts] or self._written or self._last_cancelled()
+
     def _host_problem(self) -> str:
         """Returns why the host cannot run its jobs, or "". With --require-host, raises Failure instead."""
         try:
@@ -192,7 +197,8 @@ class Rollout:
         reasons = []
         for source, jobs in by_source.items():
             shells = [job.shell for job in jobs]
-            commands = {(one.command, one.user) for one in shells}
+            # An import without --user may have forgotten that option too.
+            commands = {(one.command, user) for one in shells for user in (one.user, None)}
             if 2 * (count := sum((line.command, line.user) in commands for line in lines)) < len(lines):
                 continue
             finding = f"the queue {options.queue} already runs {count:,} of these commands, from {source}"

@@ -41,7 +41,8 @@ class Host(NamedTuple):
         """A sentence if the host cannot run its jobs, and otherwise ""."""
         if self.has_worker:
             return ""
-        return f"The host {self.name} cannot run its jobs: no worker takes {self.handler} from its queue."
+        jobs = "jobs" if self.namespace == "default" else f"jobs of the namespace {self.namespace}"
+        return f"The host {self.name} cannot run its {jobs}: no worker takes {self.handler} from its queue."
 
 
 def judge(machine: Machine, namespace: str, name: str, handler: str = SHELL_HANDLER) -> Host:

@@ -101,6 +101,24 @@ def test_another_checkout_does_not_double_the_jobs(site: Site) -> None:
     assert "doubled" in notes(site.load("@daily a\n@daily b", "--source=ann@laptop"))
 
 
+def test_an_import_that_has_lost_its_source_and_its_user_warns(site: Site) -> None:
+    site.load("@daily a", "--source=app", "--user=ann")
+    assert "its imports need --source app" in notes(site.load("@daily a", "--sync"))
+
+
+def test_the_dialect_is_kept_until_it_is_reset(site: Site) -> None:
+    def shown() -> list[tuple[str, str]]:
+        return [(json.loads(job.payload)["command"], job.time_zone) for job in site.jobs().values()]
+
+    site.load("@daily date +%F", "--dialect=busybox")
+    said = notes(site.load("@daily date +%F\n@daily echo 5%", "--sync"))
+    assert ("--dialect busybox; --reset" in said, "give --dialect" in said) == (True, False)
+    assert shown() == [("date +%F", "UTC"), ("echo 5%", "UTC")]
+    for options, zone in ((["--dialect=debian"], "UTC"), ([], "UTC"), (["--reset=dialect"], "Asia/Tokyo")):
+        site.load("CRON_TZ=Asia/Tokyo\n@daily date", "--sync", *options)
+        assert shown() == [("date", zone)]
+
+
 def test_the_jobs_keep_their_time_zone_on_another_machine(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     def zones_after(text: str, local: str, *options: str) -> list[str]:
         monkeypatch.setenv("TZ", local)

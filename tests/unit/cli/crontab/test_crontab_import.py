@@ -364,8 +364,8 @@ def test_sync_cancels_nothing_when_a_setting_spoils_the_file(cli: CommandLine, t
 def test_a_line_keeps_its_job_when_its_backslashes_are_read_differently(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, "0 1 * * * echo 'a\\\\b'\n")
     (job,) = imported(cli, file, "--dialect", "cronie")["lines"]
-    assert outcomes(imported(cli, file, code=1)) == {1: "differs"}
-    assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
+    assert outcomes(imported(cli, file, "--reset=dialect", code=1)) == {1: "differs"}
+    assert outcomes(imported(cli, file, "--sync", "--reset=dialect")) == {1: "replaced"}
     assert json.loads(cli.document("job", "get", str(job["job_id"]))["payload"])["command"] == "echo 'a\\b'"
 
 
