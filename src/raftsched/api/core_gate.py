@@ -340,11 +340,11 @@ def _prefers_quorum(context: RpcContext) -> bool:
 def remaining_s(context: RpcContext) -> float:
     """Returns how long this call may still wait: the time to its deadline less a margin, and at most MAX_WAIT_S."""
     deadline_s: float | None = context.time_remaining()
-    if deadline_s is None:
+    if deadline_s is None or deadline_s - RESPONSE_MARGIN_S > MAX_WAIT_S:
         return MAX_WAIT_S
     if deadline_s < 2 * RESPONSE_MARGIN_S:
         return max(0.0, deadline_s / 2)
-    return min(MAX_WAIT_S, deadline_s - RESPONSE_MARGIN_S)
+    return deadline_s - RESPONSE_MARGIN_S
 
 
 class SharedBarrier:

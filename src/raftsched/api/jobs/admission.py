@@ -65,7 +65,7 @@ class Admission:
         """Admits a call unless it would have to wait. If it is admitted, `leave` must follow."""
         if self._admitted_cost >= WINDOW:
             return False
-        self._admitted_cost += min(cost, LARGEST_SHARE)
+        self._admitted_cost += cost if cost < LARGEST_SHARE else LARGEST_SHARE
         return True
 
     async def enter(self, namespace: str, cost: int, timeout_s: float) -> None:
@@ -92,7 +92,7 @@ class Admission:
             raise self._refusal(namespace, loop.time())
 
     def leave(self, cost: int) -> None:
-        self._admitted_cost -= min(cost, LARGEST_SHARE)
+        self._admitted_cost -= cost if cost < LARGEST_SHARE else LARGEST_SHARE
         while self._queues and self._admitted_cost < WINDOW:
             namespace, queue = min(self._queues.items(), key=lambda item: item[1].turn)
             call = next(iter(queue.calls))
