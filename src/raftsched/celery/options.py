@@ -174,13 +174,19 @@ def read_backend_options(url: str, transport_options: Mapping[str, Any], of_brok
     return replace(of_broker, addresses=own.addresses if has_addresses else of_broker.addresses, **changes)
 
 
-def warn_of_redis_settings(conf: Mapping[str, Any]) -> None:
-    """Names the settings that had an effect on Redis's result backend, and have none on this one."""
+def warn_of_redis_settings(conf: Mapping[str, Any], url: str, broker_url: str) -> None:
+    """Names the settings that had an effect on Redis's result backend, and have none on this one.
+
+    The two URLs are often the same, so options that the broker's URL has too are not meant for the backend.
+    """
     names = [
         f"redis_{one}" for one in _REDIS_SETTINGS if (conf.get(f"redis_{one}") or None) != _REDIS_DEFAULTS.get(one)
     ]
-    options = {*(conf["result_backend_transport_options"] or ())} - {*_BACKEND_OPTIONS, *_HONOURED_REDIS_OPTIONS}
-    names += sorted(f"result_backend_transport_options[{option!r}]" for option in options)
+    in_url = _query(url).keys() - dict(parse_qsl(broker_url.partition("?")[2], keep_blank_values=True))
+    given = {"result_backend": in_url, "result_backend_transport_options": conf["result_backend_transport_options"]}
+    for setting, options in given.items():
+        ignored = {*(options or ())} - {*_BACKEND_OPTIONS, *_HONOURED_REDIS_OPTIONS}
+        names += sorted(f"{setting}[{option!r}]" for option in ignored)
     if names:
         logger.warning(
             "the result backend ignores %s; its options are %s", ", ".join(names), ", ".join(_BACKEND_OPTIONS)

@@ -59,6 +59,19 @@ def test_each_setting_of_the_connection_to_redis_is_named(caplog: pytest.LogCapt
         assert {*re.findall(r"redis_\w+|(?<=\[')\w+", caplog.text)} == names
 
 
+@pytest.mark.parametrize(
+    ("of_broker", "names"),
+    [("", ["max_connections", "socket_timeout"]), ("?max_connections=5", ["socket_timeout"])],
+)
+def test_options_in_the_backends_url_are_named_unless_the_broker_has_them_too(
+    caplog: pytest.LogCaptureFixture, of_broker: str, names: list[str]
+) -> None:
+    url = "raftsched://a:1?namespace=shop&socket_timeout=3&max_connections=5"
+    with application(result_backend=url, broker_url=f"raftsched://a:1{of_broker}") as app:
+        app.backend.as_uri()
+    assert re.findall(r"result_backend\['(\w+)", caplog.text) == names
+
+
 @pytest.mark.parametrize(("given", "keep_s"), [("0", float("inf")), ("90", 90), (timedelta(minutes=2), 120)], ids=str)
 @pytest.mark.parametrize("setting", ["result_expires", "result_failure_expires", "result_chord_expires"])
 def test_each_expiry_reaches_the_cluster(app: Celery, setting: str, given: object, keep_s: float) -> None:

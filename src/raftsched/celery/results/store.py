@@ -40,7 +40,7 @@ class Store:
         url = url or (f"{SCHEME}://" if broker_options is None else broker_url)
         options = read_backend_options(url, conf.result_backend_transport_options or {}, broker_options)
         self.broker = broker_for(url, options)
-        warn_of_redis_settings(conf)
+        warn_of_redis_settings(conf, url, broker_url)
 
     def check_level(self) -> None:
         with _as_backend_errors():
