@@ -12,6 +12,7 @@ The hot path tests a mask with `True in mask.tobytes()` or `False in mask.tobyte
 `np.count_nonzero` takes several times as long, and `any` and `all` longer still.
 """
 
+from array import array
 from collections.abc import Iterator, Sequence, Sized
 from itertools import pairwise
 from typing import Any
@@ -53,7 +54,9 @@ def filled(count: int, value: int) -> Ints:
 
 
 def lengths(items: Sequence[Sized]) -> Ints:
-    return np.fromiter(map(len, items), np.int64, len(items))
+    if len(items) <= _FEW_VALUES:
+        return np.fromiter(map(len, items), np.int64, len(items))
+    return np.frombuffer(array("Q", [*map(len, items)]), np.int64)
 
 
 def id_range(first: int, count: int) -> Ints:
@@ -98,14 +101,14 @@ def sorted_order(records: Records) -> Ints:
 def stable_order(values: Ints) -> Ints:
     """Returns the positions that sort the values. Equal values keep their order.
 
-    NumPy sorts 16-bit numbers fastest, by radix. It sorts wider values several times as fast as their positions, so
-    each of those carries its position, if it has bits to spare.
+    NumPy sorts 8-bit and 16-bit numbers fastest, by radix. It sorts wider values several times as fast as their
+    positions, so each of those carries its position, if it has bits to spare.
     """
     if values.size <= FEW_RECORDS:
         return values.argsort(kind="stable")
     spread_bits, bits = (largest(values) - (lowest := smallest(values))).bit_length(), values.size.bit_length()
     if spread_bits <= 16:
-        return (values - lowest).astype(np.uint16).argsort(kind="stable")
+        return (values - lowest).astype(np.uint8 if spread_bits <= 8 else np.uint16).argsort(kind="stable")
     if spread_bits + bits > 63:
         return values.argsort(kind="stable")
     combined = values - lowest << bits | id_range(0, values.size)

@@ -74,6 +74,8 @@ class Writer:
         self.read_bytes = 0
         # Whether `read_bytes` counts towards budgets. The machine sets it from the level.
         self.counts_reads = False
+        # Likewise, whether the pointer log gets even the entries that a checkpoint takes at once (pointers.py).
+        self.logs_all_pointers = False
 
     def take_digest(self, *salt: bytes) -> bytes:
         """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash."""
@@ -182,6 +184,10 @@ class Writer:
         """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""
         cursor: lmdb.Cursor[bytes] = open_cursor(self._store.write, self.tables, table, self._store.codecs[table])
         return cursor
+
+    def checked_cursor(self, table: lmdb._Database) -> CheckedCursor:
+        """Like `cursor`, with the further methods of this class at every level. The table must have no large values."""
+        return CheckedCursor(self._store.write.cursor(table), self._store.codecs[table], has_large_values=False)
 
     @property
     def has_checksums(self) -> bool:

@@ -74,7 +74,7 @@ class CheckedCursor:
         return following != b""
 
     def verify_gap(self, absent: bytes) -> bytes:
-        """Returns the key after one that a search has missed, or b"". The cursor's position is then undefined."""
+        """Returns the key after one that a search has missed, or b"". It ends on the row before, if any."""
         if (following := self._find(absent)) == absent:
             raise self._codec.error(absent, _OUT_OF_ORDER)
         return following
@@ -172,7 +172,8 @@ class CheckedCursor:
         keys = [*wanted]
         stored = self._large.get_each(keys) if self._large else [*map(self._cursor.get, keys)]
         if all(stored) or None not in stored:
-            return cast("list[bytes | None]", self._codec.decode_all(keys, cast("list[bytes]", stored)))
+            values = self._codec.decode_all(keys, cast("list[bytes]", stored), are_alike=not self._large)
+            return cast("list[bytes | None]", values)
         self.verify_gaps(compress(keys, map(is_, stored, repeat(None))))
         return self._decode_some(keys, stored)
 
@@ -192,7 +193,8 @@ class CheckedCursor:
 
     def _decode_some(self, keys: Sequence[bytes], stored: Sequence[Any]) -> list[bytes | None]:
         """Decodes the values that are not None."""
-        is_present = [*map(is_not, stored, repeat(None))]
+        if True not in (is_present := [*map(is_not, stored, repeat(None))]):
+            return [*stored]
         present = [*compress(keys, is_present)]
         values = self._codec.decode_all(present, [*compress(stored, is_present)])
         return [*map(dict(zip(present, values, strict=True)).get, keys)]

@@ -47,7 +47,7 @@ def split(stored: bytes) -> tuple[list[bytes], list[bytes]]:
 
 
 def _interleaved(chunks: Sequence[bytes | memoryview], checksums: Iterable[bytes]) -> bytes:
-    parts = [*chunks, *chunks]
+    parts: list[bytes | memoryview] = [b""] * (2 * len(chunks))
     parts[::2], parts[1::2] = chunks, checksums
     return b"".join(parts)
 
@@ -116,8 +116,9 @@ class RowCodec:
             raise self.error(key)
         return b"".join(chunks)
 
-    def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes]) -> list[bytes]:
-        if self._covers_all and stored and max(map(len, stored)) <= STORED_CHUNK_BYTES:
+    def decode_all(self, keys: Sequence[bytes], stored: Sequence[bytes], *, are_alike: bool = False) -> list[bytes]:
+        """With `are_alike`, it assumes that all rows are single chunks if the first is. A wrong guess costs time."""
+        if self._covers_all and stored and max(map(len, stored[:1] if are_alike else stored)) <= STORED_CHUNK_BYTES:
             values = [*map(_CHUNK, stored)]
             if _interleaved(values, map(xxh32_digest, map(add, keys, values))) == b"".join(stored):
                 return values

@@ -44,6 +44,8 @@ POSITION = slice(keys.DUE_SHARD.stop, keys.DUE_BYTES)
 # Ranges as byte strings, which sort in key order. NumPy also copies strings much faster than records with fields.
 Packed = NDArray[np.bytes_]
 PACKED = np.dtype(f"S{RANGE_BYTES}")
+# The same bytes, which sort in the same order, but faster.
+_OPAQUE = np.dtype(f"V{RANGE_BYTES}")
 _KEY = np.dtype({"names": ["key"], "formats": [f"V{keys.DUE_BYTES}"], "itemsize": RANGE_BYTES})
 
 
@@ -79,7 +81,8 @@ def position_at(due_ms: int, job: int = 0) -> bytes:
 
 def pack(jobs: Ints, due_ms: Ints, executions: Ints, entry_types: Ints) -> Packed:
     """Returns the ranges of these entries, in the given order. Only successive entries can share a range."""
-    is_first = jobs % keys.ADJACENT_IDS == 0
+    # Both constants are powers of two, and NumPy masks several times faster than it takes a remainder.
+    is_first = jobs & (keys.ADJACENT_IDS - 1) == 0
     is_first[:1] = True
     if len(jobs) > 1:
         is_first[1:] |= (
@@ -91,7 +94,7 @@ def pack(jobs: Ints, due_ms: Ints, executions: Ints, entry_types: Ints) -> Packe
     starts = is_first.nonzero()[0]
     found = np.empty(len(starts), DUE_RANGE)
     found["job"] = first_jobs = jobs[starts]
-    found["shard"] = first_jobs // keys.ADJACENT_IDS % keys.SHARDS
+    found["shard"] = first_jobs // keys.ADJACENT_IDS & (keys.SHARDS - 1)
     found["due_ms"], found["execution"], found["entry_type"] = due_ms[starts], executions[starts], entry_types[starts]
     found["size"] = arrays.run_lengths(starts, len(jobs))
     return found.view(PACKED)
@@ -139,5 +142,5 @@ def firing_order(ranges: Records) -> Ints:
 def merged(*parts: Packed) -> Packed:
     """Returns all ranges in key order. It is fastest if each part is sorted."""
     found = np.concatenate(parts)
-    found.sort(kind="stable")
+    found.view(_OPAQUE).sort(kind="stable")
     return found

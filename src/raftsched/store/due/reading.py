@@ -90,24 +90,24 @@ def oldest_among(found: Records, until_ms: int, limit: int) -> arrays.Ints:
 
 def oldest_chunks(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, limit: int) -> list[bytes]:
     """Returns the chunks that have the entries of `oldest`, and at most one more for each shard, in key order."""
-    # A heap that merges the shards. Each item has the position of a shard's next chunk, the number of entries in the
-    # shard's previous chunk, the next chunk itself, and an iterator over the later ones.
-    heads = []
-    for shard in shards:
-        later = _chunks(reader, shard, start, until_ms)
+    found: list[bytes] = []
+    # A heap that merges the shards. Each item has the position of the last range that was read from a shard, the number
+    # of entries in that chunk, and an iterator over the shard's later chunks.
+    heads: list[tuple[bytes, int, Iterator[bytes]]] = []
+
+    def read_next(later: Iterator[bytes]) -> None:
         if chunk := next(later, b""):
-            heads.append((chunk[POSITION], 0, chunk, later))
-    heapq.heapify(heads)
-    found = []
+            found.append(chunk)
+            heapq.heappush(heads, (chunk[-RANGE_BYTES:][POSITION], sum(chunk[ranges.SIZES]), later))
+
+    for shard in shards:
+        read_next(_chunks(reader, shard, start, until_ms))
     while heads:
-        _, passed, chunk, later = heapq.heappop(heads)
-        # The shard's previous chunk counts towards the limit only now, when all its entries are known to precede every
-        # unread entry of any shard.
+        # The chunk counts towards the limit only now, when all its entries are known to precede every unread entry.
+        _, passed, later = heapq.heappop(heads)
         if (limit := limit - passed) <= 0:
             break
-        found.append(chunk)
-        if following := next(later, b""):
-            heapq.heappush(heads, (following[POSITION], sum(chunk[ranges.SIZES]), following, later))
+        read_next(later)
     return sorted(found)
 
 

@@ -192,19 +192,15 @@ class DueIndex:
 
         What precedes all chunks of its shard belongs in a new chunk, which is listed as b"" under the shard's prefix.
         """
-        cursor, found, at = self._writer.cursor(self._table), {}, 0
+        cursor, found, at = self._writer.checked_cursor(self._table), {}, 0
         while at < len(wanted):
             prefix = wanted[at][keys.DUE_SHARD]
-            end = _SHARD_ENDS[prefix]
-            if cursor.set_range(wanted[at] + _AFTER_KEY):
-                end, has_previous = min(end, cursor.key()), cursor.prev()
-            else:
-                has_previous = cursor.last()
-            if has_previous and (key := cursor.key()) > prefix:
+            key, following = cursor.gap_around(wanted[at] + _AFTER_KEY)
+            if key > prefix:
                 found[key] = ranges.chunk_of(key, cursor.value())
             else:
                 found[prefix] = b""
-            at = bisect_left(wanted, end, at + 1)
+            at = bisect_left(wanted, min(following, _SHARD_ENDS[prefix]), at + 1)
         return found
 
     def _rewrite(self, chunks: dict[bytes, bytes], content: Packed) -> None:

@@ -36,7 +36,8 @@ class _Pages:
     """A copy of the pages of some jobs, as one array of entries."""
 
     def __init__(self, reads: Reads, jobs: Ints) -> None:
-        first_ids = arrays.distinct(jobs & -PAGE_IDS)
+        of_each = jobs & -PAGE_IDS
+        first_ids = arrays.distinct(of_each[arrays.run_starts(of_each)] if jobs.size > 1 else of_each)
         self.keys = arrays.as_keys(first_ids)
         pages = [page or b"" for page in reads.get_each(reads.tables.job_heads, self.keys)]
         self.sizes = list(map(len, pages))
