@@ -24,7 +24,7 @@ from raftsched.model.limits import (
     PROGRESS_MESSAGE_MAX_LENGTH,
     RESULT_MAX_BYTES,
 )
-from raftsched.model.wire_format import repeated
+from raftsched.model.wire_format import repeated, with_length
 from raftsched.state.commands import claim_starts
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
@@ -69,7 +69,7 @@ def lease_message(
     batch = message.lease_batch
     batch.token = leased.token
     batch.execution_ids.extend(leased.executions)
-    batch.job_ids.extend(leased.jobs)
+    batch.MergeFromString(with_length(batch.JOB_IDS_FIELD_NUMBER, leased.encoded_jobs))
     batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
     batch.traces.extend(leased.traces)
     settings = leased.settings

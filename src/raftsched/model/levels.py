@@ -206,6 +206,7 @@ STALE_RUNS_GIVE_WAY = 7  # A tick is not skipped for a waiting run that is about
 SHARED_RESULTS = 7  # A result that repeats the end of its attempt's output is stored as a pointer into it.
 CONDITIONAL_PUTS = 7  # A put can depend on its key's version.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
+SHORTER_POINTER_LOG = 7  # Changed pointers that a checkpoint takes in the same command are not written to the log.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

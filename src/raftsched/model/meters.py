@@ -32,15 +32,15 @@ class Series:
         self.buckets[bisect_left(self.bounds, value)] += count
         self.sum += value * count
 
-    def observe_sorted_ms(self, values_ms: Sequence[int]) -> None:
-        """Observes ascending durations, in a series of seconds."""
+    def observe_sorted_ms(self, values_ms: Sequence[int], total_ms: int) -> None:
+        """Observes ascending durations with this sum, in a series of seconds."""
         start, count, bounds_ms = 0, len(values_ms), self._bounds_ms
         while start < count:
             bucket = bisect_left(bounds_ms, values_ms[start])
             stop = bisect_right(values_ms, bounds_ms[bucket], start) if bucket < len(bounds_ms) else count
             self.buckets[bucket] += stop - start
             start = stop
-        self.sum += sum(values_ms) / 1000
+        self.sum += total_ms / 1000
 
 
 class Meter:

@@ -226,6 +226,7 @@ class ApplyContext:
         # An entry that raises the level is still hashed with the old function.
         self.writer.new_hash = chosen.new_hash
         self.writer.counts_reads = chosen.counts_reads
+        self.writer.logs_all_pointers = chosen.logs_all_pointers
 
     def trim(self) -> None:
         """Drops the in-memory structures that are no longer needed. Call it only between entries."""

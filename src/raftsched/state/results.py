@@ -5,6 +5,7 @@ result to the waiting caller (dispatch/pending.py); the others discard it. For L
 costly to build, the other replicas make the same writes but return an empty result.
 """
 
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -223,7 +224,8 @@ class Leased:
     session: int
     token: int
     executions: Sequence[int]
-    jobs: Sequence[int]
+    # The ids of `jobs` as protobuf sends them: 8 bytes each, little-endian. A node only passes them on.
+    encoded_jobs: bytes
     scheduled_for_ms: Sequence[int]
     attempts: Sequence[int]
     profiles: Sequence[int]
@@ -239,6 +241,10 @@ class Leased:
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
     # The length of each journal that has entries, by execution id. None if the cluster keeps no journals.
     journal_entries: Mapping[int, int] | None = field(default=None, compare=False)
+
+    @property
+    def jobs(self) -> tuple[int, ...]:
+        return tuple(job for (job,) in struct.iter_unpack("<Q", self.encoded_jobs))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,10 @@
-"""A cache of fixed-size records by id, which looks up and stores whole arrays at once."""
+"""Caches by id, which look up and store whole arrays at once: one of fixed-size records, and one of objects."""
 
-from typing import Any, cast
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, TypeVar, cast
 
 import numpy as np
+from numpy.typing import NDArray
 
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
@@ -10,6 +12,8 @@ from raftsched.store.arrays import Ints, Mask, Records
 # The first write to new memory can take 2 ms per megabyte in a virtual machine. A growing cache therefore touches only
 # this many new slots at a time.
 TOUCHED_AT_ONCE = 1 << 18
+
+T = TypeVar("T")
 
 
 class IdCache:
@@ -87,3 +91,35 @@ class IdCache:
         self._larger.reshape(-1, self.size)[:] = self._records
         self._ids = np.tile(self._ids, size // self.size)
         self._records, self._larger, self.size = self._larger, None, size
+
+
+class ObjectCache(Generic[T]):
+    """A direct-mapped cache of objects that never change. `most_slots` must be a power of two.
+
+    Invariant: `_objects[slot]` belongs to `_ids[slot]`, and an empty slot has the id -1.
+    """
+
+    def __init__(self, most_slots: int) -> None:
+        self._most_slots = most_slots
+        self._ids, self._objects = arrays.filled(1, -1), np.empty(1, object)
+
+    def get(self, ids: Ints, load: Callable[[list[int]], Iterable[T]]) -> list[T]:
+        """Returns the object of each id. Those that the cache lacks are loaded together."""
+        slots = ids & self._ids.size - 1
+        found = self._objects.take(slots)
+        if True in (is_missing := self._ids[slots] != ids).tobytes():
+            missing = arrays.distinct(wanted := ids[is_missing])
+            loaded = np.fromiter(load(missing.tolist()), object)
+            found[is_missing] = loaded[missing.searchsorted(wanted)]
+            self._put(missing, loaded)
+        return cast("list[T]", found.tolist())
+
+    def forget_one(self, number: int) -> None:
+        self._ids[number & self._ids.size - 1] = -1
+
+    def _put(self, ids: Ints, objects: NDArray[np.object_]) -> None:
+        """Takes ascending ids. The cache grows until each id has its own slot, or it has `most_slots`."""
+        if (copies := min(1 << ids.item(-1).bit_length(), self._most_slots) // self._ids.size) > 1:
+            self._ids, self._objects = np.tile(self._ids, copies), np.tile(self._objects, copies)
+        kept = arrays.last_positions(slots := ids & self._ids.size - 1)
+        self._ids[slots[kept]], self._objects[slots[kept]] = ids[kept], objects[kept]

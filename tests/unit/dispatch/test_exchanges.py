@@ -23,7 +23,7 @@ async def test_the_responses_of_a_round_share_a_message_if_the_worker_understand
     assert setup.core.loop_submitted.commands[0].lease_many.shares[0].prefetch == 1
     setup.core.submitted.resolve(Acknowledged([]))
     setup.core.submitted.resolve(Renewed([]))
-    setup.core.loop_submitted.resolve(Leased(7, 9, [1], [1], [0], [1], [1]))
+    setup.core.loop_submitted.resolve(Leased(7, 9, [1], bytes(8), [0], [1], [1]))
     setup.core.rounds.pacing.interval_ms = 40
     setup.hub.session_ended(7, "over")
     assert (await setup.stream.next_message()).welcome.uses_exchanges == uses_exchanges
@@ -53,7 +53,9 @@ def test_each_execution_arrives_with_its_kind_and_tenant(
     for _ in range(100):
         jobs = [(f"h{rng.randrange(12)}", rng.choice(["", "", "acme", "ü"])) for _ in range(rng.randint(1, 4))]
         kinds, ones = [JobKind(handler=handler).SerializeToString() for handler, _ in jobs], [1] * len(jobs)
-        leased = Leased(7, 9, ones, ones, ones, ones, ones, settings=kinds, tenants=[tenant for _, tenant in jobs])
+        leased = Leased(
+            7, 9, ones, bytes(8 * len(ones)), ones, ones, ones, settings=kinds, tenants=[tenant for _, tenant in jobs]
+        )
         batch = worker_messages.lease_message(leased, known)[0].lease_batch
         assert most_known or not (batch.known_kinds or batch.tenants)
         table, sent = [*table[: batch.known_kinds], *batch.kinds], sent + len(batch.kinds)

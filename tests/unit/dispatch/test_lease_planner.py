@@ -22,7 +22,7 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 def leased(count: int, token: int = 9) -> Leased:
     ids = range(1, count + 1)
-    return Leased(7, token, list(ids), list(ids), [0] * count, [1] * count, [1] * count)
+    return Leased(7, token, list(ids), bytes(8 * count), [0] * count, [1] * count, [1] * count)
 
 
 class Setup:

@@ -1,6 +1,7 @@
 """The effect of each message that a worker sends."""
 
 import asyncio
+import struct
 
 import pytest
 
@@ -241,7 +242,7 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
             7,
             9,
             [5, 6],
-            [1, 2],
+            struct.pack("<2Q", 1, 2),
             [10, 20],
             [1, 2],
             [1, 3],
@@ -262,7 +263,7 @@ async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.plan()
     setup.core.loop_submitted.resolve(
-        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], settings=[SETTINGS[3]] * 2, tenants=["", ""])
+        Leased(7, 9, [5, 6], bytes(16), [10, 20], [1, 1], [3, 3], settings=[SETTINGS[3]] * 2, tenants=["", ""])
     )
     (message,) = setup.sent()
     assert message is not None

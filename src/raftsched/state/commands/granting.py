@@ -1,5 +1,6 @@
 """Grants executions that leases have taken: stores their lease blocks, and collects what their workers need."""
 
+from array import array
 from collections.abc import Mapping, Sequence
 from operator import not_
 from typing import NamedTuple, cast
@@ -138,8 +139,9 @@ def results_of(
 ) -> list[Leased]:
     """Returns what the proposer sends to the workers. `taken` has the records before the lease, block after block."""
     event_counters.leased(context, taken)
-    columns = taken.ids, taken["job"], taken["scheduled_for_ms"], (profile_ids := taken["profile"])
-    ids, jobs, scheduled_for_ms, profiles = map(tuple, map(np.ndarray.tolist, columns))
+    ids, scheduled_for_ms = tuple(taken.ids.tolist()), tuple(taken["scheduled_for_ms"].tolist())
+    jobs = taken.records["job"].astype("<i8")
+    profiles = array("q", (profile_ids := taken["profile"]).tobytes())
     attempts = (taken["failures"] + 1).tolist()
     settings, tenants = context.catalog.worker_settings(profile_ids)
     payloads = _payloads(context, taken) if True in (taken.payload_bytes != 0).tobytes() else ()
@@ -151,7 +153,7 @@ def results_of(
             session=session,
             token=token,
             executions=ids[part],
-            jobs=jobs[part],
+            encoded_jobs=jobs[part].tobytes(),
             scheduled_for_ms=scheduled_for_ms[part],
             attempts=attempts[part],
             profiles=profiles[part],

@@ -320,7 +320,7 @@ def _separate_large(context: ApplyContext, ready: ReadyQueue, selection: Selecti
 
 
 def nothing(context: ApplyContext, session: int) -> Leased:
-    return Leased(session, context.token, (), (), (), (), ())
+    return Leased(session, context.token, (), b"", (), (), ())
 
 
 def asked_queues(context: ApplyContext, command: command_pb2.Lease | command_pb2.LeaseMany) -> list[int]:

@@ -54,6 +54,7 @@ class Components(NamedTuple):
     graph: type[DependencyQueue] = DependencyQueue
     may_forward_outcomes: Callable[[bytes], bool] = retirement_flags.may_forward_outcomes
     counts_reads: bool = True
+    logs_all_pointers: bool = False
 
 
 _OF_LEVEL_3 = Components(
@@ -68,6 +69,7 @@ _OF_LEVEL_3 = Components(
     history=HistoryWriterOfLevel5,
     may_forward_outcomes=has_name,
     counts_reads=False,
+    logs_all_pointers=True,
 )
 _OF_LEVEL_2 = _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2, graph=DependencyQueueOfLevel2)
 _OF_LEVEL = {
@@ -84,7 +86,8 @@ def components_at(level: int, writer: Writer) -> Components:
     if level < levels.REPACKING:
         executions = ExecutionsOfLevel4
     due = DueIndex if level >= levels.FIRING_CREATES else DueIndexOfLevel5
-    chosen = Components(executions, due=due, counts_reads=level >= levels.READ_BUDGETS)
+    counts_reads, logs_all_pointers = level >= levels.READ_BUDGETS, level < levels.SHORTER_POINTER_LOG
+    chosen = Components(executions, due=due, counts_reads=counts_reads, logs_all_pointers=logs_all_pointers)
     if level < levels.BUFFERED_BOOKKEEPING:
         return chosen._replace(feed=FeedOfLevel5, history=HistoryWriterOfLevel5)
     return chosen

@@ -333,6 +333,6 @@ class Catalog(ProfileCache):
         elif kind == keys.HANDLER:
             self._handler_names.pop(number, None)
         elif kind == keys.TENANT:
-            self._tenant_names.pop(number, None)
+            self._tenant_names.forget_one(number)
         elif kind == keys.SETTINGS:
             self._settings_numbers.pop(number, None)

@@ -47,14 +47,16 @@ class HandlerTimings:
         sums[bucket + WAITS] += len(waits_ms)
         sums[bucket + WAIT_MS] += sum(waits_ms)
 
-    def ran(self, source: Source, now_ms: int, attempts: int, sorted_ms: Sequence[int], *, failed: bool) -> None:
-        """`sorted_ms` has the run times of those attempts whose run time is known."""
+    def ran(
+        self, source: Source, now_ms: int, attempts: int, sorted_ms: Sequence[int], total_ms: int, *, failed: bool
+    ) -> None:
+        """`sorted_ms` has the run times of those attempts whose run time is known, and `total_ms` is their sum."""
         sums = self._found.get((source.namespace, source.handler)) or self._add(source)
         bucket = now_ms // BUCKET_MS * FIELDS
         sums[bucket + ATTEMPTS] += attempts
         if failed:
             sums[bucket + FAILED] += attempts
-        sums[bucket + RUN_MS] += sum(sorted_ms)
+        sums[bucket + RUN_MS] += total_ms
         start, count = 0, len(sorted_ms)
         while start < count:
             following = bisect_right(BOUNDS_MS, sorted_ms[start])

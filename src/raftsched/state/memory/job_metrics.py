@@ -20,10 +20,10 @@ class _Measurements:
     def __init__(self) -> None:
         self.found: defaultdict[tuple[int, str], list[int]] = defaultdict(lambda: [0, 0, 0])
 
-    def observe(self, queue: str, now_ms: int, sorted_ms: Sequence[int]) -> None:
+    def observe(self, queue: str, now_ms: int, sorted_ms: Sequence[int], total_ms: int) -> None:
         summary = self.found[now_ms // BUCKET_MS, queue]
         summary[0] += len(sorted_ms)
-        summary[1] += sum(sorted_ms)
+        summary[1] += total_ms
         summary[2] = max(summary[2], sorted_ms[-1])
 
 

@@ -14,7 +14,7 @@ from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColum
 from raftsched.state.memory.profiles import Profile
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.id_cache import IdCache
+from raftsched.store.id_cache import IdCache, ObjectCache
 from raftsched.store.id_columns import picked
 from raftsched.store.jobs import profile_rows
 from raftsched.store.writer import Writer
@@ -22,7 +22,8 @@ from raftsched.v1 import worker_pb2
 
 # The most `Profile` objects, about 70 MB, and the most decoded settings. A cache that grows beyond this is cleared.
 CACHED_PROFILES = 120_000
-CACHED_TENANTS = 100_000
+# The most slots for the names of tenants, and for the settings as workers get them.
+CACHED_FOR_WORKERS = 1 << 17
 # The cache of columns has a slot of 20 bytes for each stored profile, within these bounds.
 FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
@@ -56,9 +57,9 @@ class ProfileCache:
         # The numbers in `_settings`, by the interned id of the settings.
         self._settings_numbers: dict[int, int] = {}
         # The settings as workers get them, by their number.
-        self._for_workers: dict[int, bytes] = {}
+        self._for_workers = ObjectCache[bytes](CACHED_FOR_WORKERS)
         self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
-        self._tenant_names: dict[int, str] = {}
+        self._tenant_names = ObjectCache[str](CACHED_FOR_WORKERS)
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._latest_columns: tuple[bytes, ProfileColumns] | None = None
@@ -67,8 +68,6 @@ class ProfileCache:
         """Clears the caches that are too large. Call it between commands."""
         if len(self._profiles) > CACHED_PROFILES:
             self._profiles = {}
-        if len(self._tenant_names) > CACHED_TENANTS:
-            self._tenant_names = {}
         if len(self._settings.decoded) > CACHED_PROFILES:
             self._forget_columns()
 
@@ -82,7 +81,6 @@ class ProfileCache:
         cached = max(
             len(self._settings.decoded),
             len(self._settings_numbers),
-            len(self._tenant_names),
             (self._columns.size - FEWEST_SLOTS) // 2,
         )
         if cached > 2 * self._writer.entries(self._tables.profiles):
@@ -152,8 +150,8 @@ class ProfileCache:
     def worker_settings(self, profile_ids: Ints) -> tuple[Sequence[bytes], Sequence[str]]:
         """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""
         columns = self.columns(profile_ids)
-        settings, tenants = columns["settings"].tolist(), columns["tenant"].tolist()
-        return _cached(self._for_workers, settings, self._encoded), _cached(self._tenant_names, tenants, self._names)
+        settings = self._for_workers.get(columns["settings"], self._encoded)
+        return settings, self._tenant_names.get(columns["tenant"], self._names)
 
     def _encoded(self, numbers: Iterable[int]) -> Iterable[bytes]:
         return [_encode_for_worker(self._settings.decoded[number].serialized) for number in numbers]

@@ -108,6 +108,7 @@ class ProfileColumns:
         # Positions in `SettingsTable.traits`: for each item, and for each key of `counts`.
         self._traits = table.columns["traits"].values[self._settings]
         self._traits_numbers, counts = _counts_in_order(self._traits)
+        self._positions: Ints | None = None
         # The distinct traits in order of first appearance, each with its number of items.
         self.counts: Mapping[Traits, int] = dict(
             zip(map(table.traits.__getitem__, self._traits_numbers), counts, strict=True)
@@ -126,18 +127,17 @@ class ProfileColumns:
 
     def each(self, value_of: Callable[[Traits], int]) -> Ints:
         """Returns `value_of` the traits of each item. It is called once for each key of `counts`, in that order."""
-        return self._spread(arrays.ints([value_of(traits) for traits in self.counts]))
+        return arrays.ints([value_of(traits) for traits in self.counts]).take(self.positions())
 
     def positions(self) -> Ints:
-        """Returns the position in `counts` of each item's traits."""
-        return self._spread(arrays.id_range(0, len(self.counts)))
-
-    def _spread(self, values: Ints) -> Ints:
-        if len(values) == 1:
-            return values.repeat(len(self))
-        by_number = np.empty(len(self._table.traits), np.int64)
-        by_number[self._traits_numbers] = values
-        return by_number[self._traits]
+        """Returns the position in `counts` of each item's traits. Do not change the array."""
+        if len(self.counts) == 1:
+            return np.zeros(len(self), np.int64)
+        if self._positions is None:
+            by_number = np.empty(len(self._table.traits), np.int64)
+            by_number[self._traits_numbers] = arrays.id_range(0, len(self.counts))
+            self._positions = by_number[self._traits]
+        return self._positions
 
     def settings(self) -> list[profiles.Profile]:
         """Returns each item's settings as a `Profile`. Do not use its id, tenant, concurrency key or lane."""

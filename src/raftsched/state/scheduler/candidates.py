@@ -23,6 +23,7 @@ from raftsched.state.scheduler.shares.rule import ordered
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Waiter
 from raftsched.store import arrays
+from raftsched.store.id_columns import picked
 
 # A window has this many more tenants than the priority gets slots.
 SPARE_TENANTS = 128
@@ -101,7 +102,7 @@ class Window:
                 del found[bisect_right(found, self._start) if self._wraps == 1 else 0 :]
             self.is_complete = not found
             self._position = found[-1] if found else self._position
-            misses += len(found) - self._add([ready.tenants[tenant] for tenant in found])
+            misses += len(found) - self._add([*picked(ready.tenants, found)] if found else [])
 
     def _add(self, queues: list[TenantQueue]) -> int:
         """Adds those of the tenants that can give an execution, and returns their number."""

@@ -67,6 +67,8 @@ class Circuits:
         self.switched: set[int] = set()
         # No circuit expires before this time. It may differ between replicas, and only saves searches.
         self._earliest_ms = 0
+        # Likewise, no circuit's `wary_until_ms` is later than this.
+        self.wary_until_ms = 0
         for slot, circuit in circuit_rows.read_of_work(writer):
             self._keep(slot, circuit)
         self.switched.clear()
@@ -76,6 +78,7 @@ class Circuits:
             add_count(self.kinds, scopes.kind_of(slot), 1)
         self.by_slot[slot] = circuit
         self._earliest_ms = min(self._earliest_ms, _expiry_ms(circuit))
+        self.wary_until_ms = max(self.wary_until_ms, circuit.wary_until_ms)
         if not circuit.opened_ms:
             self._close(slot)
         elif slot not in self.open:
@@ -89,8 +92,14 @@ class Circuits:
             self.switched.add(slot)
 
     def put(self, slot: int, circuit: Circuit) -> None:
-        self._keep(slot, circuit)
-        self._writer.put(self._writer.tables.meta, circuit_rows.work_key(slot), circuit.pack())
+        self.put_all({slot: circuit})
+
+    def put_all(self, by_slot: Mapping[int, Circuit]) -> None:
+        for slot, circuit in by_slot.items():
+            self._keep(slot, circuit)
+        if by_slot:
+            row_keys, values = [*map(circuit_rows.work_key, by_slot)], [*map(Circuit.pack, by_slot.values())]
+            self._writer.put_each(self._writer.tables.meta, row_keys, values)
 
     def remove(self, slots: Iterable[int]) -> list[int]:
         """Removes circuits, and returns their slots."""

@@ -55,12 +55,13 @@ class Runs(NamedTuple):
     group: int
     size: int
     tenants: list[int]
+    # The concurrency keys. It may be empty if all are 0.
     keys: list[int]
     # Packed, in ascending order.
     entries: list[bytes]
 
     def lane_ids(self) -> list[int]:
-        return [self.group << KEY_BITS | key for key in self.keys]
+        return [self.group << KEY_BITS | key for key in self.keys or [0] * len(self.tenants)]
 
 
 def unpack_group(group: int) -> tuple[int, int, int, int]:
@@ -111,7 +112,8 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
     begins_group = is_first[0] | is_first[1] | is_first[2]
     (starts,) = (begins_group | is_first[3]).nonzero()
     parts = [*map(BytesIO(packed).read, (arrays.run_lengths(starts, len(records)) * ENTRY_BYTES).tolist())]
-    tenants, keys = records["tenant"][starts].tolist(), records["concurrency_key"][starts].tolist()
+    tenants, of_lanes = records["tenant"][starts].tolist(), records["concurrency_key"][starts]
+    keys = of_lanes.tolist() if np.count_nonzero(of_lanes) else []
     heads = _RECORD.iter_unpack(records.compress(begins_group).tobytes())
     bounds = pairwise([*begins_group[starts].nonzero()[0].tolist(), len(starts)])
     sizes = arrays.run_lengths(begins_group.nonzero()[0], len(records)).tolist()

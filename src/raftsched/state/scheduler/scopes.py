@@ -37,10 +37,11 @@ class Scope(NamedTuple):
 
     @property
     def kind(self) -> int:
-        return kind_of(~_packed(self.queue, self.tenant, self.handler, self.namespace))
+        return kind_of(~packed(self.queue, self.tenant, self.handler, self.namespace))
 
 
-def _packed(queue: int, tenant: int, handler: int, namespace: int) -> int:
+def packed(queue: int, tenant: int, handler: int, namespace: int) -> int:
+    """Returns the names of a lane as one number. The slot of its scope of some kind is `~(names & kind)`."""
     return queue << 96 | namespace << 64 | handler << 32 | tenant
 
 
@@ -59,7 +60,7 @@ def kind_of(slot: int) -> int:
 
 def slots_over(queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, int, int, int]:
     """Returns the slots of the scopes that cover a lane, in the order of KINDS."""
-    names = _packed(queue, tenant, handler, namespace)
+    names = packed(queue, tenant, handler, namespace)
     return ~(names & OF_PAIR), ~(names & OF_HANDLER), ~(names & OF_TENANT), ~(names & OF_QUEUE)
 
 
@@ -79,4 +80,4 @@ def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
 def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:
     """Returns the slots of the scopes of this kind that cover the items at these positions."""
     names = (columns(name)[positions].tolist() for name in ("queue", "tenant", "handler", "namespace"))
-    return [~(packed & kind) for packed in map(_packed, *names)]
+    return [~(one & kind) for one in map(packed, *names)]

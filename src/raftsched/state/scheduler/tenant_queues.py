@@ -72,10 +72,10 @@ class TenantQueue:
 
     __slots__ = ("is_throttled", "lanes", "open_counts", "tenant", "throttled_lanes")
 
-    def __init__(self, tenant: int) -> None:
+    def __init__(self, tenant: int, first_lane: dict[int, Entries]) -> None:
         self.tenant = tenant
         # By lane id. No lane is empty.
-        self.lanes: dict[int, Entries] = {}
+        self.lanes = first_lane
         # The ids of the lanes that are not open; None if there is none.
         self.throttled_lanes: Ring | None = None
         # The number of executions in the open lanes, by lane group. Holds no zeros. None until it is first needed.
@@ -160,18 +160,21 @@ class TenantQueues:
         group.count += runs.size
         lane_ids = runs.lane_ids() if any(runs.keys) else repeat(group.keyless_lane)
         queues, new, long_bytes = self.tenants, [], min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        tenant_type = self._tenant_type
+        entries: Entries
         for tenant, lane, more in zip(runs.tenants, lane_ids, runs.entries, strict=False):
             if (queue := queues.get(tenant)) is None:
-                queue = queues[tenant] = self._tenant_type(tenant)
+                queue = queues[tenant] = tenant_type(tenant, {lane: (entries := more)})
                 new.append(tenant)
-            elif queue.throttled_lanes or queue.open_counts is not None:
-                self._count_arrival(queue, group, lane, len(more) // ENTRY_BYTES)
-            if (entries := queue.lanes.setdefault(lane, more)) is not more:
-                if entries[-ENTRY_BYTES:] < more:
-                    entries += more
-                else:
-                    entries = lanes.merged(entries, more)
-                queue.lanes[lane] = entries
+            else:
+                if queue.throttled_lanes or queue.open_counts is not None:
+                    self._count_arrival(queue, group, lane, len(more) // ENTRY_BYTES)
+                if (entries := queue.lanes.setdefault(lane, more)) is not more:
+                    if entries[-ENTRY_BYTES:] < more:
+                        entries += more
+                    else:
+                        entries = lanes.merged(entries, more)
+                    queue.lanes[lane] = entries
             if len(entries) >= long_bytes:
                 queue.lanes[lane] = bytearray(entries) if isinstance(entries, bytes) else entries
                 if len(entries) >= lanes.FULL * ENTRY_BYTES:
@@ -218,7 +221,8 @@ class TenantQueues:
                     group.tenants.remove(queue.tenant)
                 if not queue.lanes:
                     del self.tenants[queue.tenant]
-                if not queue.lanes or (queue.throttled_lanes and not queue.open_size):
+                    closed.add(queue.tenant)
+                elif queue.throttled_lanes and not queue.open_size:
                     closed.add(queue.tenant)
             popped.append(entries)
         self.open_tenants.remove_all(closed)

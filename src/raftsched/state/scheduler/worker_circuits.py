@@ -4,9 +4,9 @@ A *handler pool* is the workers that serve one queue and have one handler. A wor
 it has failed lately. While that is open, the worker is *ejected* from the pool, and gets its work only as probes.
 """
 
+from collections.abc import Mapping
 from typing import Generic, TypeVar
 
-from raftsched.store.meta.meta_keys import META_WORKER_CIRCUIT
 from raftsched.store.queues import circuit_rows
 from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 from raftsched.store.writer import Writer
@@ -61,5 +61,9 @@ class WorkerCircuits:
 
     def put(self, session: int, pool: HandlerPool, circuit: Circuit | None) -> None:
         """Stores a circuit. None removes it."""
-        self._keep(session, pool, circuit)
-        circuit_rows.write_by_pool(self._writer, META_WORKER_CIRCUIT, session, pool, circuit.pack() if circuit else b"")
+        self.put_all({(session, pool): circuit})
+
+    def put_all(self, by_place: Mapping[tuple[int, HandlerPool], Circuit | None]) -> None:
+        for (session, pool), circuit in by_place.items():
+            self._keep(session, pool, circuit)
+        circuit_rows.write_of_workers(self._writer, by_place)

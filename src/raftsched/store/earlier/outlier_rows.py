@@ -84,11 +84,11 @@ class Ejection(NamedTuple):
 def write_windows(writer: Writer, session: int, pool: HandlerPool, windows: Mapping[int, Window]) -> None:
     """Stores the windows by tenant, or deletes the row if there are none."""
     body = b"".join([_WINDOW.pack(tenant, *window) for tenant, window in windows.items()])
-    write_by_pool(writer, META_FAILURE_WINDOWS, session, pool, body)
+    write_by_pool(writer, META_FAILURE_WINDOWS, {(session, pool): body})
 
 
 def write_ejection(writer: Writer, session: int, pool: HandlerPool, ejection: Ejection | None) -> None:
-    write_by_pool(writer, META_EJECTION, session, pool, _EJECTION.pack(*ejection) if ejection else b"")
+    write_by_pool(writer, META_EJECTION, {(session, pool): _EJECTION.pack(*ejection) if ejection else b""})
 
 
 def read_windows(reader: View | Writer) -> Iterator[tuple[int, HandlerPool, dict[int, Window]]]:

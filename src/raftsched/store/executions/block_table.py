@@ -165,17 +165,17 @@ class BlockWriter(BlockReader):
         self._row_cache.pop(number, None)
         self.newest = max(self.newest, number)
 
-    def delete(self, number: int, block: ExecutionBlock) -> None:
+    def delete(self, number: int, errors_reference: Reference | None) -> None:
         self._writer.delete(self._references, keys.pack_id(number))
         self._delete_rows([number])
-        self._delete_errors(block)
+        self._delete_errors(errors_reference)
 
     def delete_all(self, by_number: Mapping[int, ExecutionBlock]) -> None:
         """Like calling `delete` for each block."""
         has_garbage = any(self._writer.get_each(self._references, map(keys.pack_id, by_number)))
         if has_garbage or any(map(attrgetter("errors_reference"), by_number.values())):
             for number, block in by_number.items():
-                self.delete(number, block)
+                self.delete(number, block.errors_reference)
         else:
             self._delete_rows([*by_number])
 
@@ -188,9 +188,9 @@ class BlockWriter(BlockReader):
         if self.newest in numbers:
             self.newest = self._find_newest()
 
-    def _delete_errors(self, block: ExecutionBlock) -> None:
-        if block.errors_reference:
-            values.delete(self._writer, [block.errors_reference])
+    def _delete_errors(self, reference: Reference | None) -> None:
+        if reference:
+            values.delete(self._writer, [reference])
 
     def delete_results(self, ids: Ints) -> None:
         """Deletes the results that these executions have apart. The executions must be deleted or replaced next."""
@@ -234,7 +234,8 @@ class BlockWriter(BlockReader):
             if live > counts[number]:
                 self._writer.put(self._references, key, keys.pack_id(live - counts[number]))
             else:
-                self.delete(number, self.get(number))
+                _, has_errors_apart = blocks.summary(self._part(number, 0, blocks.HEADER_BYTES))
+                self.delete(number, self.get(number).errors_reference if has_errors_apart else None)
         self._delete_rows(emptied)
 
     def live_positions(self, number: int, block: ExecutionBlock) -> Sequence[int]:
@@ -260,7 +261,7 @@ class BlockWriter(BlockReader):
         block = self.with_errors(self.get(number))
         kept = self.live_positions(number, block)
         batch, results = block.executions(arrays.ints(kept)), self._results_to_keep(number, block)
-        self._delete_errors(block)
+        self._delete_errors(block.errors_reference)
         self.put(number, batch, [results[at] for at in kept], blocks.pack_errors(batch))
         self._writer.delete(self._references, keys.pack_id(number))
         return self._rewrite_cost(block)

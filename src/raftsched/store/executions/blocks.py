@@ -77,7 +77,7 @@ def pack(
     header = _HEADER.pack(batch.ids.size, bitmap, len(batch.tails), errors_size)
     ends = _pack_ends(results, arrays.lengths(results) if sizes is None else sizes) if any(results) else b""
     template = batch.records[:1].tobytes()
-    return b"".join((header, arrays.pack(batch.ids), template, varying, numbers, errors, ends, *results))
+    return b"".join((header, arrays.pack(batch.ids), template, varying, numbers, errors, ends, b"".join(results)))
 
 
 def _pack_ends(results: Sequence[bytes], sizes: Ints) -> bytes:

@@ -34,15 +34,17 @@ def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) ->
     if (held_column := b"".join(held_columns)) == arrays.pack(ids):
         return [b""] * len(stored)
     held = arrays.unpack(held_column)
-    is_left = ~arrays.is_among(held, ids)
-    if np.count_nonzero(is_left) + len(ids) != len(held):
+    (left,) = (~arrays.is_among(held, ids)).nonzero()
+    if left.size + ids.size != held.size:
         raise ImpossibleState("an execution is leased but not in its lease block")
     pairs = np.frombuffer(b"".join(pair_columns), _PROFILE_COUNT)
     combined = _positions(pair_columns, _PROFILE_COUNT.itemsize) << _PROFILE_BITS | arrays.ints(pairs["profile"])
-    gone = np.sort(leases << _PROFILE_BITS | profiles)
-    counts = arrays.ints(pairs["count"]) - (gone.searchsorted(combined, "right") - gone.searchsorted(combined))
+    # A lease of an earlier level lists its profiles in any order.
+    order = combined.argsort(kind="stable")
+    gone = order.take(combined[order].searchsorted(leases << _PROFILE_BITS | profiles), mode="clip")
+    counts = arrays.ints(pairs["count"]) - np.bincount(gone, minlength=order.size)
     kept = counts.nonzero()[0]
-    return _rows(heads, _positions(held_columns, keys.ID_BYTES)[is_left], held[is_left], combined[kept], counts[kept])
+    return _rows(heads, _positions(held_columns, keys.ID_BYTES)[left], held[left], combined[kept], counts[kept])
 
 
 def deadlines_ms(row: bytes) -> list[int]:

@@ -49,8 +49,7 @@ _FILTER_BITS = 1 << 14
 class _Log:
     """A copy of the table `pointer_log`, as two parallel columns. It is kept in `Reads.shared`."""
 
-    def __init__(self, reads: Reads) -> None:
-        stored = [*reads.cursor(reads.tables.pointer_log).iternext()]
+    def __init__(self, stored: list[tuple[bytes, bytes]]) -> None:
         entries = np.frombuffer(b"".join([value for _, value in stored]), _PAIR)
         self.ids, self.pointers = arrays.Growing(entries["key"]), arrays.Growing(entries["pointer"])
         # The numbers of the pages for which the log has an entry.
@@ -67,7 +66,7 @@ class PointerReader:
     @property
     def _log(self) -> _Log:
         if _Log not in self._reads.shared:
-            self._reads.shared[_Log] = _Log(self._reads)
+            self._reads.shared[_Log] = _Log([*self._reads.cursor(self._reads.tables.pointer_log).iternext()])
         found: _Log = self._reads.shared[_Log]
         return found
 
@@ -159,11 +158,13 @@ class Pointers(PointerReader):
         self._exchange(ids, pointers)
 
     def change(self, ids: Ints, pointers: Ints) -> None:
-        """Changes the pointers of existing executions."""
+        """Changes the pointers of existing executions. If the log then `needs_checkpoint`, that must follow at once."""
         log, table = self._log, self._writer.tables.pointer_log
         log.ids.extend(ids)
         log.pointers.extend(pointers)
         log.pages.update(_pages_of(ids))
+        if self.needs_checkpoint and not self._writer.logs_all_pointers:
+            return
         key, value = log.last_row
         if len(value) >= _LOG_ROW_BYTES:
             key, value = keys.pack_id(keys.unpack_id(key) + 1), b""
@@ -177,8 +178,9 @@ class Pointers(PointerReader):
     def checkpoint(self) -> Ints:
         """Moves the log, which must have entries, into the pages."""
         ids, pointers, table = self._log.ids.values, self._log.pointers.values, self._writer.tables.pointer_log
-        self._writer.delete_adjacent(table, list(self._writer.cursor(table).iternext(values=False)))
-        del self._writer.shared[_Log]
+        if self._log.last_row[1]:
+            self._writer.delete_adjacent(table, list(self._writer.cursor(table).iternext(values=False)))
+        self._writer.shared[_Log] = _Log([])
         latest = arrays.last_positions(ids)
         # What remains in `pointers` is dropped: the earlier entries of each id, and its pointer from the page.
         pointers[latest] = self._exchange(ids[latest], pointers[latest])
@@ -190,7 +192,7 @@ class Pointers(PointerReader):
         # which may be a hundred times as large.
         self._writer.note(self._table, _pack_pairs(ids, pointers))
         former = np.empty_like(pointers)
-        pages, offsets = np.divmod(ids, PAGE_IDS)
+        offsets = ids - (pages := ids // PAGE_IDS) * PAGE_IDS
         for start, stop in arrays.runs(pages):
             value = self._writer.get(self._table, key := keys.pack_id(pages.item(start)))
             page, places = np.frombuffer(bytearray(_full(value)), _NUMBER), offsets[start:stop]

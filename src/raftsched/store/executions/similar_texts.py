@@ -19,8 +19,9 @@ def pack(texts: Sequence[str]) -> bytes:
     # The errors of one outage often differ only in their first line. All later lines are then compared as one piece,
     # which is faster.
     _, line_break, rest = texts[0].partition("\n")
-    has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
-    if has_one_rest:
+    if not line_break:
+        by_line = [[*texts]]
+    elif all(map(str.endswith, texts, repeat(line_break + rest))):
         end_at = -len(line_break + rest)
         by_line = [[text[:end_at] for text in texts], [rest]]
     else:

@@ -8,7 +8,7 @@ A Circuit is stored as its numbers, i64 each, then the number of its `jobs`, its
 
 import hashlib
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, fields
 from functools import lru_cache
 from operator import attrgetter
@@ -140,14 +140,25 @@ def read_of_workers(reader: View | Writer, only_session: int = 0) -> Iterator[tu
         yield session, pool, Circuit.unpack(body)
 
 
-def write_by_pool(writer: Writer, prefix: bytes, session: int, pool: HandlerPool, body: bytes) -> None:
-    """Stores a row about one session in one pool, or deletes it if `body` is empty."""
-    names, digest = _encoded(pool)
-    key = prefix + keys.pack_id(session) + digest
-    if body:
-        writer.put(writer.tables.meta, key, names + body)
-    else:
-        writer.delete(writer.tables.meta, key)
+def write_of_workers(writer: Writer, by_place: Mapping[tuple[int, HandlerPool], Circuit | None]) -> None:
+    """Stores circuits by session and pool. None deletes one."""
+    write_by_pool(writer, META_WORKER_CIRCUIT, {place: one.pack() if one else b"" for place, one in by_place.items()})
+
+
+def write_by_pool(writer: Writer, prefix: bytes, bodies: Mapping[tuple[int, HandlerPool], bytes]) -> None:
+    """Stores rows that are each about one session in one pool. An empty body deletes its row."""
+    written, deleted = {}, []
+    for (session, pool), body in bodies.items():
+        names, digest = _encoded(pool)
+        key = prefix + keys.pack_id(session) + digest
+        if body:
+            written[key] = names + body
+        else:
+            deleted.append(key)
+    if written:
+        writer.put_each(writer.tables.meta, [*written], [*written.values()])
+    if deleted:
+        writer.delete_each(writer.tables.meta, deleted)
 
 
 def read_by_pool(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, HandlerPool, bytes]]:

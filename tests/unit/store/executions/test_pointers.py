@@ -1,12 +1,14 @@
-"""Reading the pointers of scattered executions takes bounded memory."""
+"""Reading the pointers of scattered executions takes bounded memory, and a checkpoint loses no change."""
 
 import tracemalloc
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from raftsched.store import arrays
 from raftsched.store.environment import Store
-from raftsched.store.executions.pointers import PAGE_IDS, Pointers
+from raftsched.store.executions.pointers import FEWEST_ENTRIES, PAGE_IDS, Pointers
 from raftsched.store.writer import Writer
 
 
@@ -22,3 +24,25 @@ def test_a_backlog_with_a_page_for_each_execution_is_read_in_parts(tmp_path: Pat
             tracemalloc.stop()
     assert found.tolist() == (ids[::-1] + 7).tolist()
     assert peak_bytes < 6 << 20
+
+
+@pytest.mark.parametrize("logged_before", [0, 10])
+def test_a_checkpoint_has_the_same_effect_whether_or_not_its_last_entries_were_logged(
+    tmp_path: Path, logged_before: int
+) -> None:
+    ids, rows_written = arrays.id_range(1, FEWEST_ENTRIES), {}
+    for logs_all in (True, False):
+        with closing(Store(tmp_path / str(logs_all), map_size=1 << 26)) as store:
+            pointers = Pointers(writer := Writer(store))
+            writer.logs_all_pointers = logs_all
+            pointers.put_in_pages(ids, ids + 1_000)
+            if logged_before:
+                pointers.change(ids[:logged_before], ids[:logged_before] + 2_000)
+                assert writer.has_rows(store.tables.pointer_log)
+            pointers.change(ids, ids + 3_000)
+            assert pointers.needs_checkpoint
+            assert sorted(pointers.checkpoint()) == [*ids + 1_000, *ids[:logged_before] + 2_000]
+            assert not writer.has_rows(store.tables.pointer_log)
+            assert pointers.get_many(ids).tolist() == pointers.in_pages(ids).tolist() == (ids + 3_000).tolist()
+            rows_written[logs_all] = writer.written_rows
+    assert rows_written[False] < rows_written[True]

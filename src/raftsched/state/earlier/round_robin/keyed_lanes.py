@@ -28,8 +28,8 @@ class KeyedTenantQueue(TenantQueue):
 
     __slots__ = ("open_lanes",)
 
-    def __init__(self, tenant: int) -> None:
-        super().__init__(tenant)
+    def __init__(self, tenant: int, first_lane: dict[int, Entries]) -> None:
+        super().__init__(tenant, first_lane)
         self.open_lanes = Ring()
 
     def has_open(self, group_id: int) -> bool:

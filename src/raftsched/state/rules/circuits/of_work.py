@@ -65,9 +65,9 @@ def note_failures(
         refund_probes(context, ended.where(~np.array(counts)))
     for at, (attempt, profile, failure) in enumerate(zip(attempts, profiles, details, strict=True)):
         is_explained, is_spared = is_ejected[at], False
-        slots = scopes.slots_over(profile.queue, tenants[at], profile.handler, profile.namespace)
+        names = scopes.packed(profile.queue, tenants[at], profile.handler, profile.namespace)
         for kind in kinds if counts[at] else ():
-            circuit = changed.get(slot := slots[scopes.KINDS.index(kind)]) or circuits.by_slot.get(slot)
+            circuit = changed.get(slot := ~(names & kind)) or circuits.by_slot.get(slot)
             is_open = bool(circuit and circuit.opened_ms)
             if not is_open and (is_explained or outweighed[kind][at]):
                 continue
@@ -82,8 +82,7 @@ def note_failures(
                 is_spared |= is_open and bool(circuit.is_proven) and is_young
         if is_spared and not (failure.permanent or profile.at_most_once_grace_ms):
             spared.append(at)
-    for slot, circuit in changed.items():
-        circuits.put(slot, circuit)
+    circuits.put_all(changed)
     context.limits_eased([*filter(circuits.open.__contains__, changed), *circuits.remove(circuits.excess())])
     return spared
 
@@ -136,7 +135,7 @@ def least_slot_ms(context: ApplyContext, failed: ExecutionBatch) -> Ints | int:
 
     Failures are so short that each of sixty dead tenants would otherwise get a hundred starts for one of a healthy one.
     """
-    if not (circuits := context.limits.circuits).by_slot:
+    if context.now_ms >= (circuits := context.limits.circuits).wary_until_ms:
         return 1
     found = np.ones(len(failed), np.int64)
     for slot, own in circuits.covering(context.catalog.columns(failed["profile"]).__getitem__, circuits.by_slot):

@@ -65,8 +65,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, attempts: Sequen
         if circuit.opened_ms or not circuit.false_alarms:
             circuit.awaited_successes = settings.worker_streak
         streaks.add_failure(settings, circuit, attempt, now_ms)
-    for place, circuit in changed.items():
-        workers.put(*place, circuit)
+    workers.put_all(changed)
     for pool in sorted({pool for (_, pool), circuit in changed.items() if _may_eject(context, circuit)}):
         _end_streaks_of_busy_workers(context, pool)
     peers = _Peers(context)
@@ -88,13 +87,16 @@ def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     """Counts successes for their own workers, and as evidence against the others."""
     workers, started_ms, sessions = context.worker_circuits, streaks.starts_ms(succeeded), succeeded["session"]
     present = set(arrays.distinct(sessions).tolist())
-    for pool, in_pool in _by_pool(context, context.catalog.columns(succeeded["profile"])):
-        by_session = sessions[in_pool]
-        for session in sorted(workers.all.by_pool[pool].keys() & present):
+    pools, changed = _by_pool(context, context.catalog.columns(succeeded["profile"])), {}
+    for pool, in_pool in pools:
+        circuits, by_session = workers.all.by_pool[pool], sessions[in_pool]
+        for session in sorted(circuits.keys() & present):
             if (own_ms := started_ms[in_pool[by_session == session]]).size:
-                _add_successes(context, session, pool, workers.all.by_pool[pool][session], own_ms)
+                changed[session, pool] = _with_successes(context, circuits[session], own_ms)
+    workers.put_all(changed)
+    for pool, in_pool in pools:
         for session, circuit in _doubted(context, pool):
-            elsewhere = int(np.count_nonzero(by_session != session))
+            elsewhere = int(np.count_nonzero(sessions[in_pool] != session))
             _await_successes(context, session, pool, circuit, max(0, circuit.awaited_successes - elsewhere))
 
 
@@ -199,12 +201,13 @@ def _readmit_if_alone(context: ApplyContext, peers: _Peers, session: int, pool: 
     return True
 
 
-def _add_successes(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, started_ms: Ints) -> None:
+def _with_successes(context: ApplyContext, circuit: Circuit, started_ms: Ints) -> Circuit | None:
+    """Changes the circuit, and returns it if it must still be stored."""
     was_open, was_right = circuit.opened_ms, circuit.opened_ms and (circuit.proofs or not circuit.awaited_successes)
     is_kept = streaks.add_successes(context.circuit_settings, circuit, started_ms, context.now_ms)
     if was_open and not circuit.opened_ms:
         circuit.awaited_successes = context.circuit_settings.proving_successes
-    context.worker_circuits.put(session, pool, circuit if is_kept and (circuit.opened_ms or not was_right) else None)
+    return circuit if is_kept and (circuit.opened_ms or not was_right) else None
 
 
 def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circuit: Circuit, age_ms: int) -> None:
@@ -216,12 +219,13 @@ def _add_survivors(context: ApplyContext, session: int, pool: HandlerPool, circu
         if any(pool == (one.source.queue, one.source.handler) for one in context.catalog.by_id([*block.profiles]))
     ]
     if leased_ms:
-        _add_successes(context, session, pool, circuit, arrays.ints(leased_ms))
+        context.worker_circuits.put(session, pool, _with_successes(context, circuit, arrays.ints(leased_ms)))
 
 
 def _doubted(context: ApplyContext, pool: HandlerPool) -> list[tuple[int, Circuit]]:
     """Returns the circuits that await successes of other workers: the open ones, and those with false alarms."""
-    circuits = context.worker_circuits.all.by_pool.get(pool, {})
+    if not (circuits := context.worker_circuits.all.by_pool.get(pool)):
+        return []
     wary = [(session, one) for session, one in circuits.items() if one.false_alarms and not one.opened_ms]
     ejected = context.worker_circuits.ejections.by_pool.get(pool, {}).items()
     return sorted([*ejected, *(wary if len(wary) <= _MOST_WARY else ())])

@@ -107,11 +107,16 @@ def record_each(
 ) -> None:
     """Writes a row for the attempt of each execution, given as its key and its row from after the failure."""
     names = rows.pack_text(common.worker) + rows.pack_text(common.error_class)
+    row_keys, values = [], []
     for execution_key, execution_row in failed:
-        key = execution_key + execution_row[rows.EXECUTION_TOKEN]
-        context.writer.put(context.tables.attempts, key, attempt_rows.pack_failed(execution_row, common.outcome, names))
+        row_keys.append(execution_key + execution_row[rows.EXECUTION_TOKEN])
+        values.append(attempt_rows.pack_failed(execution_row, common.outcome, names))
         if int.from_bytes(execution_key) not in first_tries:
+            context.writer.put_each(context.tables.attempts, row_keys, values)
+            row_keys, values = [], []
             drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
+    if row_keys:
+        context.writer.put_each(context.tables.attempts, row_keys, values)
 
 
 def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:

@@ -42,8 +42,8 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
         by_queue[source.queue] += waits_ms
     for queue, waits_ms in by_queue.items():
         waits_ms.sort()
-        metrics.start_delays.of((queue,), now_ms).observe_sorted_ms(waits_ms)
-        metrics.timings.waits.observe(queue, now_ms, waits_ms)
+        metrics.start_delays.of((queue,), now_ms).observe_sorted_ms(waits_ms, total_ms := sum(waits_ms))
+        metrics.timings.waits.observe(queue, now_ms, waits_ms, total_ms)
 
 
 def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
@@ -137,7 +137,7 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
 def _finished(context: ApplyContext, outcome: str, runs: Iterable[tuple[Source, list[int]]]) -> None:
     """Counts attempts, given their ascending run times by source."""
     metrics, now_ms, is_failure = context.job_metrics, context.now_ms, outcome in _FAILURES
-    by_queue, implausible_ms = defaultdict[str, list[int]](list), now_ms // 2
+    implausible_ms = now_ms // 2
     for source, known_ms in runs:
         labels, count = (source.handler, source.queue, outcome), len(known_ms)
         metrics.finished.of(labels, now_ms).add(count)
@@ -145,12 +145,11 @@ def _finished(context: ApplyContext, outcome: str, runs: Iterable[tuple[Source, 
         # the time since 1970 or more is therefore not recorded.
         if known_ms[0] < 0 or known_ms[-1] >= implausible_ms:
             known_ms[:] = [one for one in known_ms if 0 <= one < implausible_ms]
+        total_ms = sum(known_ms)
         if known_ms:
-            metrics.durations.of(labels, now_ms).observe_sorted_ms(known_ms)
-            by_queue[source.queue] += known_ms
-        metrics.timings.handlers.ran(source, now_ms, count, known_ms, failed=is_failure)
-    for queue, known_ms in by_queue.items():
-        metrics.timings.durations.observe(queue, now_ms, sorted(known_ms))
+            metrics.durations.of(labels, now_ms).observe_sorted_ms(known_ms, total_ms)
+            metrics.timings.durations.observe(source.queue, now_ms, known_ms, total_ms)
+        metrics.timings.handlers.ran(source, now_ms, count, known_ms, total_ms, failed=is_failure)
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:

@@ -34,7 +34,14 @@ def commands(node: Node, timings: HandlerTimings) -> Iterator[command_pb2.Record
 def measured(node: Node, runs_ms: dict[str, list[int]]) -> HandlerTimings:
     timings = HandlerTimings()
     for handler, lengths_ms in runs_ms.items():
-        timings.ran(Source("default", "q", handler), node.now_ms, len(lengths_ms), sorted(lengths_ms), failed=False)
+        timings.ran(
+            Source("default", "q", handler),
+            node.now_ms,
+            len(lengths_ms),
+            sorted(lengths_ms),
+            sum(lengths_ms),
+            failed=False,
+        )
     return timings
 
 
