@@ -335,4 +335,4 @@ class Catalog(ProfileCache):
         elif kind == keys.TENANT:
             self._tenant_names.forget_one(number)
         elif kind == keys.SETTINGS:
-            self._settings_numbers.pop(number, None)
+            self._settings_numbers.forget_one(number)

@@ -1,9 +1,8 @@
 """Reads profiles for commands, and caches them: as columns for batches, and as objects for single jobs."""
 
 import struct
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import filterfalse
-from typing import TypeVar
 
 import numpy as np
 
@@ -15,22 +14,19 @@ from raftsched.state.memory.profiles import Profile
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.id_cache import IdCache, ObjectCache
-from raftsched.store.id_columns import picked
 from raftsched.store.jobs import profile_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import worker_pb2
 
 # The most `Profile` objects, about 70 MB, and the most decoded settings. A cache that grows beyond this is cleared.
 CACHED_PROFILES = 120_000
-# The most slots for the names of tenants, and for the settings as workers get them.
-CACHED_FOR_WORKERS = 1 << 17
+# The most slots of each `ObjectCache`.
+CACHED_OBJECTS = 1 << 17
 # The cache of columns has a slot of 20 bytes for each stored profile, within these bounds.
 FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
 _WORKER_SETTINGS = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
-
-T = TypeVar("T")
 
 
 class ProfileCache:
@@ -55,11 +51,11 @@ class ProfileCache:
     def _forget_columns(self) -> None:
         self._settings = SettingsTable()
         # The numbers in `_settings`, by the interned id of the settings.
-        self._settings_numbers: dict[int, int] = {}
+        self._settings_numbers = ObjectCache[int](CACHED_OBJECTS)
         # The settings as workers get them, by their number.
-        self._for_workers = ObjectCache[bytes](CACHED_FOR_WORKERS)
+        self._for_workers = ObjectCache[bytes](CACHED_OBJECTS)
         self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
-        self._tenant_names = ObjectCache[str](CACHED_FOR_WORKERS)
+        self._tenant_names = ObjectCache[str](CACHED_OBJECTS)
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._latest_columns: tuple[bytes, ProfileColumns] | None = None
@@ -78,11 +74,7 @@ class ProfileCache:
         self._latest, self._latest_columns = ({}, {}), None
         # This is the cache of `get_profile`, for queries in the write transaction.
         self._writer.shared.pop(command_pb2.Profile, None)
-        cached = max(
-            len(self._settings.decoded),
-            len(self._settings_numbers),
-            (self._columns.size - FEWEST_SLOTS) // 2,
-        )
+        cached = max(len(self._settings.decoded), (self._columns.size - FEWEST_SLOTS) // 2)
         if cached > 2 * self._writer.entries(self._tables.profiles):
             self._forget_columns()
 
@@ -140,7 +132,7 @@ class ProfileCache:
             fields = [(one.concurrency_key, one.tenant, number) for one, number in zip(stored, decoded, strict=True)]
             return np.array(fields, PROFILE_COLUMNS)
         records = np.frombuffer(joined, _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
-        numbers = _cached(self._settings_numbers, records["settings"].tolist(), self._numbers_of)
+        numbers = self._settings_numbers.get(arrays.ints(records["settings"]), self._numbers_of)
         records["settings"] = np.fromiter(numbers, np.uint32, len(records))
         return records
 
@@ -174,16 +166,6 @@ class ProfileCache:
     def traits_of(self, profile_ids: Collection[int]) -> list[Traits]:
         numbers = self.columns(arrays.ints([*profile_ids]))["traits"]
         return [*map(self._settings.traits.__getitem__, numbers.tolist())]
-
-
-def _cached(cache: dict[int, T], numbers: list[int], load: Callable[[list[int]], Iterable[T]]) -> Sequence[T]:
-    """Returns the value of each number. Those that the cache lacks are loaded together."""
-    try:
-        return picked(cache, numbers) if numbers else ()
-    except KeyError:
-        missing = [*set(numbers).difference(cache)]
-        cache.update(zip(missing, load(missing), strict=True))
-        return picked(cache, numbers)
 
 
 def _encode_for_worker(serialized: bytes) -> bytes:

@@ -41,7 +41,9 @@ def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) ->
     combined = _positions(pair_columns, _PROFILE_COUNT.itemsize) << _PROFILE_BITS | arrays.ints(pairs["profile"])
     # A lease of an earlier level lists its profiles in any order.
     order = combined.argsort(kind="stable")
-    gone = order.take(combined[order].searchsorted(leases << _PROFILE_BITS | profiles), mode="clip")
+    gone = order.take(combined[order].searchsorted(ended := leases << _PROFILE_BITS | profiles), mode="clip")
+    if combined[gone].tobytes() != ended.tobytes():
+        raise ImpossibleState("a leased execution's profile is not in its lease block")
     counts = arrays.ints(pairs["count"]) - np.bincount(gone, minlength=order.size)
     kept = counts.nonzero()[0]
     return _rows(heads, _positions(held_columns, keys.ID_BYTES)[left], held[left], combined[kept], counts[kept])
