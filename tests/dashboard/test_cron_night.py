@@ -86,5 +86,4 @@ def test_a_failed_dump_a_dead_host_and_a_full_disk_come_first(
     assert set(sent().values()) == {1}
     assert {event for event, _, _ in sent()} == {"alert.raised"}
     others = {key[1:] for key in sent()} - faults
-    assert len(others) <= 10
-    assert {name.partition("/")[2] for _, name in others} <= {"flush", "pause"}
+    assert Counter(name.partition("/")[2] for _, name in others) == {"flush": 9, "pause": 9}

@@ -69,7 +69,7 @@ def test_silent_and_recovered_lines_hide_no_problem(visitor: Visitor, shop: Shop
 
     options = "--shell", f"--name={name}", f"--queue={name}", f"--node={shop.cluster.addresses[1]}"
     worker = shop.cluster.start_worker_program(name, [sys.executable, "-m", "raftsched.cli.main", "worker", *options])
-    dump = "echo '<b>no database</b>' >&2 | cat"
+    dump = "printf '%s\\n' 'a notice' '<b>no database</b>' >&2 | cat"
     jobs = [add(name, "dump", dump), add(name, "tar", "echo disk full; exit 2")]
     jobs += [add(name, f"guard-{number}", f"test -e /no/spool{number} && true") for number in range(3)]
     jobs += [add(name, "hidden", "test -e /no/disk 2>/dev/null")]
@@ -91,7 +91,7 @@ def test_silent_and_recovered_lines_hide_no_problem(visitor: Visitor, shop: Shop
         visitor.sees("1 problem in 1 job")
 
         visitor.open(shop.url, f"hosts?host={name}")
-        visitor.sees("2 failed, 1 wrote errors, 3 failed silently")
+        visitor.sees("2 failed, 1 wrote errors, 3 failed silently", "a notice · <b>no database</b>")
         visitor.main.get_by_role("link", name="Wrote errors").click()
         visitor.sees("has written to standard error", dump, "Is reported")
         visitor.open(shop.url, "alerts")

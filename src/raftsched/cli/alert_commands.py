@@ -36,6 +36,7 @@ from raftsched.client import (
 )
 from raftsched.model import alerts
 from raftsched.model.durations import format_duration
+from raftsched.model.error_patterns import cause_line, warning_line
 
 _KIND = Keyword([alerts.kind_name(kind).lower() for kind in sorted((*alerts.IMMEDIATE_KINDS, *alerts.TIMED_KINDS))])
 _limit_option = click.option(
@@ -351,7 +352,8 @@ def _print_alerts(found: Sequence[Alert]) -> None:
         origin = f"rule {one.namespace}/{one.rule}" if one.rule else "cluster alarm"
         next_step = f"Resolved at {local_time(one.resolve_time)}" if one.resolve_time else one.next_step
         head = f"alert {one.id}  {local_time(one.raise_time)}  {origin}"
-        paragraphs.append("\n  ".join(filter(None, (head, one.message, one.error.partition("\n")[0], next_step))))
+        cause = warning_line(one.error) if one.kind is AlertKind.STANDARD_ERROR else cause_line(one.error)
+        paragraphs.append("\n  ".join(filter(None, (head, one.message, cause, next_step))))
     click.echo(escape_controls("\n\n".join(paragraphs)) or "there are no alerts")
 
 

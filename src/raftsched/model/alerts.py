@@ -24,7 +24,7 @@ ERROR_MAX_LENGTH = 300
 RAISED_PER_WINDOW = 100
 OPEN_PER_RULE = 200
 # A minor failure (failure_groups.py) raises an alert only while its rule has fewer open ones, so it cannot mute a rule.
-OPEN_FOR_MINOR = 10
+OPEN_FOR_MINOR = RAISED_PER_WINDOW // 2
 OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000
 # While this many alerts STANDARD_ERROR are open, no further one is raised.

@@ -137,6 +137,12 @@ def worst_line(lines: Sequence[str]) -> int:
     return max(ranks, default=(False, False, -1))[2]
 
 
+def warning_line(warning: str) -> str:
+    """Returns the line that stands for what a successful command has written to standard error."""
+    lines = warning.split("\n")
+    return lines[worst_line(lines)]
+
+
 @lru_cache(maxsize=1_024)
 def without_values(line: str) -> str:
     return _JOINED.sub("*", _PARTS.sub(_replacement, _SPACES.sub(" ", line))).replace("[*]:*", "*")

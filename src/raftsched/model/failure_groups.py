@@ -78,7 +78,8 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
 
 def minor_group(namespace: str) -> FailureGroup:
     """Returns the one group of a namespace's crontab lines that have failed as `test … && work` does without work."""
-    return group_of(Task(namespace, "lines that had nothing to do", "minor"), "", SILENT_EXIT)._replace(is_minor=True)
+    task = Task(namespace, "lines that exited with 1 in silence", "minor")
+    return group_of(task, "", SILENT_EXIT)._replace(is_minor=True)
 
 
 def is_minor(command: str, error: str) -> bool:

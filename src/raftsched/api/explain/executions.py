@@ -3,6 +3,7 @@
 A waiting execution gets the causes of its wait, from `obstacles.py`. A finished execution gets its outcome.
 """
 
+from raftsched.api.alerts.details import read_details
 from raftsched.api.explain.circuits import circuits_first
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.ejections import ejections_of_execution
@@ -15,12 +16,13 @@ from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
+from raftsched.model.error_patterns import warning_line
 from raftsched.model.phrases import counted, rough_duration
 from raftsched.model.retry import CIRCUIT_OPEN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.occurrences import has_missed_deadline
-from raftsched.store import rows
+from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.v1 import job_pb2
@@ -59,13 +61,22 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
         case ExecutionState.DEAD_LETTER:
             found = [_dead(ctx, record, subject)]
         case ExecutionState.SUCCEEDED:
-            found = [make_explanation("SUCCEEDED", f"{subject} succeeded on {ctx.at(row.ended_ms)}")]
+            found = [_succeeded(ctx, record, subject)]
         case _:
             found = [_cancelled(ctx, record, settings, subject)]
     found = circuits_first(found + explain_journal(ctx, record, subject) + ejections_of_execution(ctx, record))
     for explanation in found:
         explanation.job_id, explanation.execution_id, explanation.queue = row.job, record.id, settings.queue
     return found
+
+
+def _succeeded(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:
+    summary = f"{subject} succeeded on {ctx.at(record.row.ended_ms)}"
+    alert = ctx.machine.alerts.warnings.get(keys.pack_id(record.row.job))
+    if alert is None or alert.execution_id != record.id:
+        return make_explanation("SUCCEEDED", summary)
+    summary += f", but wrote to standard error: {warning_line(read_details(ctx.view, alert).error)}"
+    return make_explanation("SUCCEEDED", summary, "read its output", f"execution get {record.id}")
 
 
 def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:

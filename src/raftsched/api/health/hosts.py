@@ -6,7 +6,7 @@ from raftsched.api.alerts.details import read_details
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alerts import ms_of
-from raftsched.model.error_patterns import TROUBLE, without_values, worst_line
+from raftsched.model.error_patterns import TROUBLE, warning_line, without_values
 from raftsched.model.phrases import hosts_phrase
 from raftsched.state.queries.hosts import Host
 from raftsched.store.environment import View
@@ -36,7 +36,7 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
     alike: dict[tuple[str, str, str], list[Alert]] = {}
     for alert in sorted(warnings, key=lambda alert: (not TROUBLE.search(alert.error), -alert.id)):
         command = command_of_job(view, alert.job_id)
-        alike.setdefault((alert.namespace, command, without_values(_cause(alert.error))), []).append(alert)
+        alike.setdefault((alert.namespace, command, without_values(warning_line(alert.error))), []).append(alert)
 
     def describe(case: tuple[str, str, str]) -> HealthProblem:
         newest, hosts = alike[case][0], hosts_phrase([alert.queue for alert in alike[case]])
@@ -53,12 +53,7 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
             handler=newest.handler,
             job_id=newest.job_id,
             execution_id=newest.execution_id,
-            error=_cause(masked.error),
+            error=warning_line(masked.error),
         )
 
     return first_few([*alike], describe, "commands that have written to standard error", "alert list")
-
-
-def _cause(warning: str) -> str:
-    lines = warning.split("\n")
-    return lines[worst_line(lines)]

@@ -188,17 +188,18 @@ def _lines_of_removed(outcome: Outcome, mode: Mode) -> Iterator[Line]:
 
 
 def _mass_cancellation(outcome: Outcome, mode: Mode) -> Iterator[Remark]:
-    """Warns if the file looks like another crontab: it cancels all jobs, or half of them and brings new ones."""
+    """Warns if the file looks like another crontab: it cancels all jobs, or half of them and moves or brings others."""
     plan = outcome.plan
     staying, gone = len(plan.kept) + sum(1 for one in plan.planned if one.job), len(plan.gone)
-    if gone and (not staying or (gone >= staying and any(one.job is None for one in plan.planned))):
+    brings_others = mode.move_from or any(one.job is None for one in plan.planned)
+    if gone and (not staying or (gone >= staying and brings_others)):
         count = f"{gone:,} of the {gone + staying:,}" if staying else f"ALL {gone:,}"
         yield Remark(
             0,
             "",
             f"this import {'would cancel' if mode.dry_run else 'has cancelled'} {count} jobs that the queue "
-            f"{plan.options.queue} had from {plan.options.source}. If they are from another host's crontab, give each "
-            "crontab its own --queue or --source, and import both again",
+            f"{mode.move_from or plan.options.queue} had from {plan.options.source}. If they are from another "
+            "host's crontab, give each crontab its own --queue or --source, and import both again",
         )
 
 

@@ -170,17 +170,28 @@ class Rollout:
                 f"{self._level}, so a command may start twice. Import with --sync --at-most-once after the upgrade"
             )
             plan.warnings.append(Remark(0, "", reason))
-        if plan.planned and not jobs and (others := Counter(job.host for job in found)):
-            (host, count), more = others.most_common(1)[0], len(others) - 1
-            reason = (
-                f"the queue {host}{f' (and {more:,} more)' if more else ''} has {count:,} jobs from "
-                f"{self._options.source} too, which keep running. That is right for another host's crontab. If this "
-                f"crontab has changed its queue, its work is doubled until you import it with --sync --move-from {host}"
-            )
-            plan.warnings.append(Remark(0, "", reason))
         if plan.planned and not jobs:
+            self._check_other_hosts(plan, found)
             self._check_other_sources(plan)
         return plan
+
+    def _check_other_hosts(self, plan: ImportPlan, of_source: Sequence[ImportedJob]) -> None:
+        """Warns if a new crontab may have moved here: half of another host's jobs from its source have its commands.
+
+        A move cancels that host's other jobs, so a host with mostly other commands is never proposed.
+        """
+        commands = {one.line.traits.command for one in plan.planned}
+        totals = Counter(job.host for job in of_source)
+        shared = Counter(job.host for job in of_source if job.shell.command in commands)
+        if alike := [host for host, count in shared.most_common() if 2 * count >= totals[host]]:
+            host, more = alike[0], len(alike) - 1
+            reason = (
+                f"the queue {host}{f' (and {more:,} more)' if more else ''} runs {shared[host]:,} of these commands "
+                f"from {self._options.source} too. That is right for another host's crontab. If this crontab has "
+                f"changed its queue, its work is doubled until you import it with --sync --move-from {host}, which "
+                f"leaves {host} no job from that source"
+            )
+            plan.warnings.append(Remark(0, "", reason))
 
     def _check_other_sources(self, plan: ImportPlan) -> None:
         """Warns if the queue runs most of a new crontab's commands already, from another source.

@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.client import Host, Job, JobState, Run, RunOutcome
-from raftsched.model.error_patterns import cause_line
+from raftsched.model.error_patterns import warning_line
 
 # The number of recent runs to request with each job. The newest may be replays, or skips that its schedule asked for.
 RECENT_RUNS = 4
@@ -105,7 +105,7 @@ def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
         findings.append((Status.NO_RUN, "its runs are no longer kept" if job.last_execution_id else "not due yet"))
     latest = findings[0][0]
     if error is not None:
-        findings.append((Status.WROTE_ERRORS, f"it wrote to standard error: {cause_line(error)}"))
+        findings.append((Status.WROTE_ERRORS, f"it wrote to standard error: {warning_line(error)}"))
     if job.state is JobState.PAUSED:
         findings.append((Status.PAUSED, "the job is paused" + (f": {job.pause_note}" if job.pause_note else "")))
     if host and (job.next_run_time or latest in (Status.WAITING, Status.RETRYING, Status.RUNNING)):

@@ -13,7 +13,7 @@ import { visible } from "../ui/data.js";
 import { chip, exactFilter, filters } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded, searchState } from "../ui/loaded.js";
-import { errorLine, inNamespace, jobName } from "../ui/names.js";
+import { alertLine, inNamespace, jobName } from "../ui/names.js";
 import { appearance, badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
@@ -203,7 +203,7 @@ const lookOf = ({ status, warning, isProblem }) =>
   ({ SKIPPED: "TICK_SKIPPED", CANCELLED: "RUN_CANCELLED", WAITING: "PENDING" }[status] ?? status);
 
 /** @param {JobRow} row */
-const detailOf = ({ detail, warning }) => visible(detail || errorLine(warning?.error ?? ""));
+const detailOf = ({ detail, warning }) => visible(detail || (warning ? alertLine(warning) : ""));
 
 /** @param {JobRow} one */
 const statusLink = (one) =>

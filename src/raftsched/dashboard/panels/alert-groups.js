@@ -8,7 +8,7 @@ import { SHELL_HANDLER } from "../lib/host-status.js";
 import { MINUTE_MS } from "../lib/time.js";
 import { visible } from "../ui/data.js";
 import { code, link, prose } from "../ui/layout.js";
-import { errorLine, inNamespace } from "../ui/names.js";
+import { alertLine, inNamespace } from "../ui/names.js";
 import { ago } from "../ui/times.js";
 import { commandOf } from "./command.js";
 
@@ -41,8 +41,11 @@ export function alertGroups(alerts) {
  * Returns the key by which alerts are grouped. Errors that differ only in words with digits, such as ids, are equal.
  * @param {Api.Alert} alert
  */
-const causeOf = ({ namespace, rule, kind, job_id, skip_reason, error }) =>
-  JSON.stringify([namespace, rule, kind, !job_id, skip_reason, errorLine(error).replace(/[\w-]*\d[\w-]*/g, "*")]);
+function causeOf(alert) {
+  const { namespace, rule, kind, job_id, skip_reason } = alert;
+  const pattern = alertLine(alert).replace(/[\w-]*\d[\w-]*/g, "*");
+  return JSON.stringify([namespace, rule, kind, !job_id, skip_reason, pattern]);
+}
 
 /** @param {Api.Alert} alert */
 function commandLine({ handler, job_id, message }) {
@@ -69,7 +72,7 @@ function group(members, command) {
         {},
         h("span.clamped", {}, h("strong", {}, message), more),
         command,
-        error && h("span.clamped", {}, errorLine(error)),
+        error && h("span.clamped", {}, alertLine(members[0])),
         h(
           "span.detail",
           {},

@@ -88,6 +88,13 @@ export function errorLine(error) {
 }
 
 /**
+ * Returns an alert's error as one line. Any line of a command's standard error may be the one that matters.
+ * @param {Api.Alert} alert
+ */
+export const alertLine = ({ kind, error }) =>
+  kind === "STANDARD_ERROR" ? error.replaceAll("\n", " · ") : errorLine(error);
+
+/**
  * Returns the message of a group's newest failure, without its class.
  * @param {Api.FailureGroup} group
  */

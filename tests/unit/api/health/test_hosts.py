@@ -117,6 +117,8 @@ async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Ha
     run(harness, session, "db1", {}, warnings)
     first = (await harness.client.health(linearizable=True)).problems[0]
     assert (first.summary.partition(": ")[2], first.error) == ("mysqldump -p*** shop | gzip", "Got error: *** is wrong")
+    why = await harness.client.explain(dump)
+    assert any(one.summary.endswith("but wrote to standard error: Got error: *** is wrong.") for one in why.also)
 
 
 async def test_each_dead_host_counts_once(harness: Harness) -> None:

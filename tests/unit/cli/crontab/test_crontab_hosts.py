@@ -90,6 +90,15 @@ def test_hosts_and_files_leave_each_others_jobs_alone(site: Site) -> None:
     assert [*site.jobs()] == ["db1/rotate-2", "web1/rotate", "db1/rotate-3", "db1/sitemap"]
 
 
+def test_a_move_is_proposed_only_from_a_host_with_the_same_commands(site: Site) -> None:
+    site.load("@daily rotate\n@daily dump\n@daily vacuum\n@daily report", "--sync")
+    web = "@daily rotate\n@daily sitemap"
+    assert "--move-from" not in notes(site.load(web, "--sync", queue="web1"))
+    assert "--move-from web1," in notes(site.load(web, "--sync", queue="web2"))
+    mistaken = site.load("@daily rotate", "--plan", "--move-from=db1", queue="web3")
+    assert "would cancel 3 of the 4 jobs that the queue db1 had" in notes(mistaken)
+
+
 def test_another_checkout_does_not_double_the_jobs(site: Site) -> None:
     site.load("@daily a\n@daily b")
     before, first = site.ids(), site.directory / "tab"

@@ -82,11 +82,12 @@ def test_the_status_follows_the_latest_tick(cli: CommandLine) -> None:
 def test_standard_error_is_a_problem_until_a_clean_run(cli: CommandLine) -> None:
     fleet = Fleet(cli, "hosts-stderr")
     fleet.apply(SHELL_QUEUE)
-    payload = {"command": "echo no database >&2 | cat", "env": {"RAFTSCHED_REPORT_STDERR": "1"}}
+    payload = {"command": "(echo a notice; echo no database) >&2 | cat", "env": {"RAFTSCHED_REPORT_STDERR": "1"}}
     fleet.job("trigger", "shell/backup", "--payload", json.dumps(payload))
     line = fleet.wait_for("WROTE_ERRORS")
     assert (line["is_problem"], "no database" in line["detail"]) == (True, True)
     assert "1 wrote errors" in cli.run("hosts", "--namespace", "hosts-stderr").stdout
+    assert "\n  no database\n" in cli.text("alert", "list", "--namespace", "hosts-stderr")
     fleet.job("trigger", "shell/backup")
     assert not fleet.wait_for("SUCCEEDED")["is_problem"]
 

@@ -84,12 +84,12 @@ def test_idle_lines_neither_fill_a_rule_nor_hide_their_own_failure(node: Node, k
         return alert_events(node)[before:]
 
     node.do(put_rule(kind, **{"failures": 1} if kind == alert_pb2.ALERT_KIND_REPEATED_FAILURES else {}))
-    for command in ["test -e flag && work"] * 12 + ["work 2>/dev/null"]:
+    for command in ["test -e flag && work"] * 52 + ["work 2>/dev/null"]:
         payload = json.dumps({"command": command}).encode()
         node.create(every_ms=MINUTE_MS, handler="shell.run", labels={"crontab.source": "root"}, payloads=[payload])
     session, full = node.open_session(ttl_ms=60 * MINUTE_MS), "exit status 1, output:\nNo space left on device"
-    assert fail_all({}) == [f"+{job}" for job in (*range(1, 11), 13)]
-    assert fail_all({1: full, 12: full}) == ["+1", "+12"]
+    assert fail_all({}) == [f"+{job}" for job in (*range(1, 51), 53)]
+    assert fail_all({1: full, 52: full}) == ["+1", "+52"]
     assert fail_all({1: full}) == []
 
 
