@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.checker import Run
+from tests.sim.checks.warning_watch import has_warning
 from tests.sim.world.network import Connection
 from tests.sim.world.node import SimNode
 
@@ -132,6 +133,8 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 # As with a command, the result repeats the end of the output, so the store shares it.
                 note = message.ack.notes.add(token=leased.token, execution_id=leased.execution)
                 note.output, note.output_kind = f"a line\n{result.returned}", worker_pb2.OUTPUT_KIND_FINAL
+            if has_warning(leased.handler, leased.execution):
+                message.ack.notes.add(token=leased.token, execution_id=leased.execution, warning="dump: no database")
     else:
         message.fail.sequence = sequence
         for result in batch:

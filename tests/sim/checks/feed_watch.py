@@ -11,6 +11,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.records import alert_rows, feed_rows
 from raftsched.v1 import alert_pb2, event_pb2
+from tests.sim.checks.warning_watch import WarningWatch
 from tests.sim.world.timeline import Violation
 
 _STATES = frozenset(map(int, ExecutionState))
@@ -27,6 +28,7 @@ class FeedWatch:
         self._open: dict[Subject, int] = {}
         self._breaches: set[tuple[Subject, int, int]] = set()
         self._messages = 0
+        self._warnings = WarningWatch()
 
     def execution_written(self, level: int, execution: int, old: bytes | None, new: bytes) -> None:
         if level >= levels.LEVEL_2 and (old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]):
@@ -54,6 +56,7 @@ class FeedWatch:
         if sorted(reported, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
             raise Violation(f"the feed reports {reported} for an entry that did {self._expected}")
         self._expected.clear()
+        self._warnings.succeeded(machine, [one[:2] for one in reported if one[2] == ExecutionState.SUCCEEDED])
         before, self._jobs = self._jobs, machine.count_jobs()
         if before is not None and before + added != self._jobs:
             raise Violation(f"the feed counts {before + added} jobs, and the state {self._jobs}")

@@ -34,12 +34,17 @@ def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, fa
     if not context.alerts.is_full(rule, context.now_ms):
         _count(context, rule)
         alert.CopyFrom(facts)
-        alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
+        name_job(context, alert, job, job_row)
         _, alert.queue, alert.handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).source
-        if context.level >= levels.ALERT_DETAILS and (names := step_name(context.writer, job)):
-            alert.workflow_id, alert.workflow_name, alert.step_name = names
     alert.kind, alert.namespace, alert.rule = rule.message.kind, rule.message.namespace, rule.message.name
     _open(context, alert)
+
+
+def name_job(context: ApplyContext, alert: Alert, job: int, job_row: bytes) -> None:
+    """Sets the fields that say which job, and which step of a workflow, the alert is about."""
+    alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
+    if context.level >= levels.ALERT_DETAILS and (names := step_name(context.writer, job)):
+        alert.workflow_id, alert.workflow_name, alert.step_name = names
 
 
 def _count(context: ApplyContext, rule: Rule) -> None:

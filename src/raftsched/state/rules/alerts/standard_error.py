@@ -36,7 +36,7 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
         alert.namespace, alert.queue, alert.handler = source
-        alert.job_id, alert.job_name = keys.unpack_id(packed_job), rows.job_name(job_row)
+        lifecycle.name_job(context, alert, keys.unpack_id(packed_job), job_row)
         alert.error = note.warning[: alerts.ERROR_MAX_LENGTH]
         lifecycle.raise_alarm(context, alert)
 
