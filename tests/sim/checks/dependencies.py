@@ -172,6 +172,9 @@ def _newest_ends(account: Account) -> set[int]:
     if account.row.state == rows.JOB_UPSTREAM_FAILED:
         return {_FAILED}
     ends = {account.executions[max(account.executions)].status} if account.executions else {_SKIPPED}
+    if ends == {_SKIPPED} and any(one.replayed_as for one in account.executions.values()):
+        # A cancelled replay does not clear the failure.
+        ends.add(_FAILED)
     if account.row.state == rows.JOB_CANCELLED and account.record.rule:
         # A job that was UPSTREAM_FAILED still counts as failed after its cancel.
         ends.add(_FAILED)
