@@ -188,11 +188,14 @@ def _lines_of_removed(outcome: Outcome, mode: Mode) -> Iterator[Line]:
 
 
 def _mass_cancellation(outcome: Outcome, mode: Mode) -> Iterator[Remark]:
-    """Warns if the file looks like another crontab: it cancels all jobs, or half of them and moves or brings others."""
+    """Warns if the file looks like another crontab.
+
+    That is so if it cancels all jobs, or at least half of them in an import that adds lines or has --move-from.
+    """
     plan = outcome.plan
     staying, gone = len(plan.kept) + sum(1 for one in plan.planned if one.job), len(plan.gone)
-    brings_others = mode.move_from or any(one.job is None for one in plan.planned)
-    if gone and (not staying or (gone >= staying and brings_others)):
+    may_be_mistaken = mode.move_from or any(one.job is None for one in plan.planned)
+    if gone and (not staying or (gone >= staying and may_be_mistaken)):
         count = f"{gone:,} of the {gone + staying:,}" if staying else f"ALL {gone:,}"
         yield Remark(
             0,

@@ -176,9 +176,10 @@ class Rollout:
         return plan
 
     def _check_other_hosts(self, plan: ImportPlan, of_source: Sequence[ImportedJob]) -> None:
-        """Warns if a new crontab may have moved here: half of another host's jobs from its source have its commands.
+        """Warns if the crontab may have moved here from another host. `of_source` has its source's jobs on all hosts.
 
-        A move cancels that host's other jobs, so a host with mostly other commands is never proposed.
+        A move cancels the jobs whose lines the file lacks. So a host is proposed only if the file has the commands of
+        at least half of its jobs.
         """
         commands = {one.line.traits.command for one in plan.planned}
         totals = Counter(job.host for job in of_source)

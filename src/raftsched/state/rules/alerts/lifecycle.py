@@ -42,7 +42,7 @@ def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, fa
 
 def name_job(context: ApplyContext, alert: Alert, job: int, job_row: bytes) -> None:
     """Sets the fields that say which job, and which step of a workflow, the alert is about."""
-    alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
+    alert.job_id, alert.job_name = job, rows.job_name(job_row)
     if context.level >= levels.ALERT_DETAILS and (names := step_name(context.writer, job)):
         alert.workflow_id, alert.workflow_name, alert.step_name = names
 
