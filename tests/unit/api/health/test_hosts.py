@@ -105,6 +105,9 @@ async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) 
     assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
     assert problems[2].summary.endswith("pg_dump shop | gzip > shop.gz")
     assert problems[4].summary.startswith("21 crontab lines on ")
+    silent = problems[4].execution_id
+    assert silent is not None
+    assert (await harness.client.explain_execution(silent)).command == f"raftsched dead-letter replay {silent}"
 
 
 async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Harness) -> None:
