@@ -3,6 +3,7 @@
 Every text that quotes the crontab passes through this module, which masks its passwords.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -188,22 +189,26 @@ def _lines_of_removed(outcome: Outcome, mode: Mode) -> Iterator[Line]:
 
 
 def _mass_cancellation(outcome: Outcome, mode: Mode) -> Iterator[Remark]:
-    """Warns if the file looks like another crontab.
+    """Warns if the file looks like another crontab than the one that a host had.
 
-    That is so if it cancels all jobs, or at least half of them in an import that adds lines or has --move-from.
+    That is so if it cancels all of the host's jobs, or at least half of them in an import that adds lines or has
+    --move-from. A move also cancels the doubles of the moved jobs, which is no loss.
     """
     plan = outcome.plan
-    staying, gone = len(plan.kept) + sum(1 for one in plan.planned if one.job), len(plan.gone)
+    moved = {one.line.traits.command for one in plan.planned if one.job and one.job.host == mode.move_from}
+    lost = Counter(job.host for job in plan.gone if job.host == mode.move_from or job.shell.command not in moved)
+    staying = Counter(job.host for job in (*plan.kept, *(one.job for one in plan.planned if one.job)))
     may_be_mistaken = mode.move_from or any(one.job is None for one in plan.planned)
-    if gone and (not staying or (gone >= staying and may_be_mistaken)):
-        count = f"{gone:,} of the {gone + staying:,}" if staying else f"ALL {gone:,}"
-        yield Remark(
-            0,
-            "",
-            f"this import {'would cancel' if mode.dry_run else 'has cancelled'} {count} jobs that the queue "
-            f"{mode.move_from or plan.options.queue} had from {plan.options.source}. If they are from another "
-            "host's crontab, give each crontab its own --queue or --source, and import both again",
-        )
+    for host, gone in lost.items():
+        if not staying[host] or (gone >= staying[host] and may_be_mistaken):
+            count = f"{gone:,} of the {gone + staying[host]:,}" if staying[host] else f"ALL {gone:,}"
+            yield Remark(
+                0,
+                "",
+                f"this import {'would cancel' if mode.dry_run else 'has cancelled'} {count} jobs that the queue "
+                f"{host} had from {plan.options.source}. If they are from another host's crontab, give each crontab "
+                "its own --queue or --source, and import both again",
+            )
 
 
 def _with_masked_payload(result: Ensured, one: PlannedJob) -> Ensured:

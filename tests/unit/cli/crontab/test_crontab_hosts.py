@@ -97,6 +97,7 @@ def test_a_move_is_proposed_only_from_a_host_with_the_same_commands(site: Site) 
     assert "--move-from web1," in notes(site.load(web, "--sync", queue="web2"))
     mistaken = site.load("@daily rotate", "--plan", "--move-from=db1", queue="web3")
     assert "would cancel 3 of the 4 jobs that the queue db1 had" in notes(mistaken)
+    assert "cancelled" not in notes(site.load(web, "--sync", "--move-from=web1", queue="web2"))
 
 
 def test_another_checkout_does_not_double_the_jobs(site: Site) -> None:
