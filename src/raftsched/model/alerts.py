@@ -23,7 +23,7 @@ ERROR_MAX_LENGTH = 300
 # rule, so OPEN_PER_RULE also bounds the work of that command.
 RAISED_PER_WINDOW = 100
 OPEN_PER_RULE = 200
-# A minor failure (failure_groups.py) raises an alert only while its rule has fewer open ones, so it cannot mute a rule.
+# From this many open alerts on, the summary covers minor failures (failure_groups.py), so they cannot mute a rule.
 OPEN_FOR_MINOR = RAISED_PER_WINDOW // 2
 OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000

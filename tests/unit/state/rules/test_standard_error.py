@@ -88,7 +88,8 @@ def test_idle_lines_neither_fill_a_rule_nor_hide_their_own_failure(node: Node, k
         payload = json.dumps({"command": command}).encode()
         node.create(every_ms=MINUTE_MS, handler="shell.run", labels={"crontab.source": "root"}, payloads=[payload])
     session, full = node.open_session(ttl_ms=60 * MINUTE_MS), "exit status 1, output:\nNo space left on device"
-    assert fail_all({}) == [f"+{job}" for job in (*range(1, 51), 53)]
+    # The summary alert, which has no job, stands for the lines 51 and 52.
+    assert fail_all({}) == [f"+{job}" for job in (*range(1, 51), 0, 53)]
     assert fail_all({1: full, 52: full}) == ["+1", "+52"]
     assert fail_all({1: full}) == []
 

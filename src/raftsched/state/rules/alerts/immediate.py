@@ -105,8 +105,8 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
             is_minor = _is_minor(context, job, job_row, facts)
             if earlier and not is_minor:
                 lifecycle.escalate(context, earlier, facts.execution_id, facts.error)
-            elif not is_minor or len(rule.open) < alerts.OPEN_FOR_MINOR:
-                lifecycle.raise_breach(context, rule, job, job_row, facts)
+            else:
+                lifecycle.raise_breach(context, rule, job, job_row, facts, is_minor=is_minor)
 
 
 def _is_minor(context: ApplyContext, job: int, job_row: bytes, alert: Alert) -> bool:

@@ -21,17 +21,20 @@ def raise_alarm(context: ApplyContext, alert: Alert) -> None:
         _open(context, alert)
 
 
-def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert) -> None:
+def raise_breach(
+    context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert, *, is_minor: bool = False
+) -> None:
     """Opens an alert for the job, with the details in `facts`, unless the rule already has an open alert for that job.
 
     The number of alerts that are open or were recently raised is limited (model/alerts.py). At a limit, the rule opens
     one summary alert without a job instead. While that is open and the limit holds, the rule is *muted*: this call does
-    nothing.
+    nothing. A minor failure has a lower limit, so that it leaves room for the others.
     """
-    if job in rule.open or context.alerts.is_muted(rule, context.now_ms):
+    is_full = context.alerts.is_full(rule, context.now_ms) or (is_minor and len(rule.open) >= alerts.OPEN_FOR_MINOR)
+    if job in rule.open or (is_full and 0 in rule.open):
         return
     alert = Alert()
-    if not context.alerts.is_full(rule, context.now_ms):
+    if not is_full:
         _count(context, rule)
         alert.CopyFrom(facts)
         name_job(context, alert, job, job_row)
