@@ -7,7 +7,7 @@ The exit code is 1 if the store's size, the memory or the CPU time per execution
 the second month by more than `bound_percent`. With `--sends`, single sends run against the Helm chart's size budget.
 The store must then fit at the end of every day, within the 2 % at which a node counts the budget as met. Once every age
 limit has been reached, the days are compared by the store's size, the history that fits, and the request ids.
-docs/benchmark-methods.md describes the method.
+bench/README.md describes the method.
 """
 
 import argparse

@@ -21,7 +21,7 @@ Rows:
 * Raft, log: the replica with its consensus library, and the writes to its log.
 * dispatch: the rest of the core thread: rounds, the lease planner, background loops, and passing on results.
 
-docs/benchmark-methods.md says what is not counted.
+bench/README.md says what is not counted.
 """
 
 import argparse

@@ -5,7 +5,7 @@
     python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY
 
 The mixed workload consists of jobs with many different settings that all come due at once, as they do at midnight. A
-trait is a group of such settings; docs/benchmark-methods.md lists the traits.
+trait is a group of such settings; bench/README.md lists the traits.
 
 Output fields:
 * drain_per_s: executions per second, from the first due time until the last completion is confirmed.

@@ -1,7 +1,7 @@
 """Generates the jobs of the mixed workload.
 
 A trait is a named group of job settings, such as "tenants" or "failures". A mix is the set of traits that one run uses.
-docs/benchmark-methods.md describes each trait.
+bench/README.md describes each trait.
 """
 
 import argparse

@@ -1,1 +1,1 @@
-"""Records a history of calls to real nodes under faults, and checks it with Porcupine; see docs/testing.md."""
+"""Records a history of calls to real nodes under faults, and checks it with Porcupine; see tests/README.md."""

@@ -1,4 +1,4 @@
-"""Applies random operations to a model and to one real node, and compares them; see docs/testing.md.
+"""Applies random operations to a model and to one real node, and compares them; see tests/README.md.
 
 The model has no roles, rate limits, jitter, changes of schedule or calendars that move ticks, and checks a job's
 place in its queue only with `fifo`. No job name moves between a step and a single job, and no declared job depends on a

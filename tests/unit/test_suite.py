@@ -128,7 +128,7 @@ def test_the_runner_names_only_paths_that_exist() -> None:
 
 
 def test_the_manual_lists_every_suite() -> None:
-    assert re.findall(r"^\| `(\w+)` \|", (ROOT / "docs" / "testing.md").read_text(), re.MULTILINE) == list(SUITES)
+    assert re.findall(r"^\| `(\w+)` \|", (ROOT / "tests" / "README.md").read_text(), re.MULTILINE) == list(SUITES)
 
 
 SUITE_TREE = {

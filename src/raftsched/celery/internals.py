@@ -1,7 +1,7 @@
 """The adapter's use of those parts of Celery that its manual does not promise to keep.
 
 A new release of Celery is supported once this file has been checked against it, and both tests/private_apis and
-Celery's own tests pass; see docs/testing.md. A process that only sends does not import this file, but
+Celery's own tests pass; see tests/README.md. A process that only sends does not import this file, but
 sender_internals.py.
 """
 

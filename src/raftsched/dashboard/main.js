@@ -1,5 +1,5 @@
 // The dashboard's entry point: renders the page, handles the "/" shortcut, and starts the refresh loop.
-// docs/dashboard.md describes the directories.
+// CONTRIBUTING.md describes the directories.
 
 import { runRefreshLoop } from "./api/live.js";
 import { dropUnused, read } from "./api/readings.js";

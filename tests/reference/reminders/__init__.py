@@ -1,4 +1,4 @@
-"""Compares named schedules with the rows of an application's database; see docs/testing.md.
+"""Compares named schedules with the rows of an application's database; see tests/README.md.
 
 * `timing` has a reminder's row, and computes its ticks.
 * `model` predicts the runs and the listing from the committed changes and the times of their delivery.
