@@ -30,49 +30,55 @@ const (
 	ExplainReason_EXPLAIN_REASON_UNSPECIFIED ExplainReason = 0
 	// The responding node cannot reach a majority.
 	ExplainReason_EXPLAIN_REASON_NO_QUORUM ExplainReason = 1
-	// The disks are nearly full, so calls that add work are refused.
+	// The disks are nearly full, so the cluster refuses new work, and may have suspended the registered jobs.
 	ExplainReason_EXPLAIN_REASON_DISKS_FULL ExplainReason = 2
-	// The replicated clock is ahead of the nodes' clocks, and stands still.
+	// The replicated clock is ahead of the real time, and stands still until the real time catches up.
 	ExplainReason_EXPLAIN_REASON_CLOCK_AHEAD ExplainReason = 3
 	// Ready or due work waits while a node cannot keep up with its workers, so more workers would not help. Since 0.5.0.
 	ExplainReason_EXPLAIN_REASON_NODE_OVERLOADED ExplainReason = 4
-	// The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its queue is paused.
+	// The queue of the ready execution is paused.
 	ExplainReason_EXPLAIN_REASON_QUEUE_PAUSED ExplainReason = 10
-	ExplainReason_EXPLAIN_REASON_NO_WORKER    ExplainReason = 11
+	// No worker serves the execution's queue and namespace, or none accepts so large a payload.
+	ExplainReason_EXPLAIN_REASON_NO_WORKER ExplainReason = 11
 	// Workers serve the queue, but none has the handler.
 	ExplainReason_EXPLAIN_REASON_NO_HANDLER ExplainReason = 12
 	// All suitable workers are shutting down.
 	ExplainReason_EXPLAIN_REASON_WORKERS_DRAINING ExplainReason = 13
 	// The concurrency limit of a queue, tenant or handler is reached.
-	ExplainReason_EXPLAIN_REASON_LIMIT_FULL   ExplainReason = 14
+	ExplainReason_EXPLAIN_REASON_LIMIT_FULL ExplainReason = 14
+	// A rate limit is reached.
 	ExplainReason_EXPLAIN_REASON_RATE_LIMITED ExplainReason = 15
 	// The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_HANDLER_PACED ExplainReason = 25
 	// The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
-	ExplainReason_EXPLAIN_REASON_CIRCUIT_OPEN          ExplainReason = 26
+	ExplainReason_EXPLAIN_REASON_CIRCUIT_OPEN ExplainReason = 26
+	// Other executions have used up the limit of the concurrency key.
 	ExplainReason_EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN ExplainReason = 16
 	// Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
-	ExplainReason_EXPLAIN_REASON_SUSPECTED             ExplainReason = 17
+	ExplainReason_EXPLAIN_REASON_SUSPECTED ExplainReason = 17
+	// Executions with a higher priority wait for the same workers.
 	ExplainReason_EXPLAIN_REASON_HIGHER_PRIORITY_FIRST ExplainReason = 18
 	// The queue's workers are busy with other executions; there is no other obstacle.
 	ExplainReason_EXPLAIN_REASON_WORKERS_BUSY ExplainReason = 19
 	// The queue has no ready or running executions.
 	ExplainReason_EXPLAIN_REASON_IDLE ExplainReason = 20
-	// The reasons from here to CANCELLED give the state of an execution that is not ready. This one means that it is
-	// running.
+	// The execution is running.
 	ExplainReason_EXPLAIN_REASON_RUNNING ExplainReason = 30
-	// An attempt failed, and the next waits for its backoff.
-	ExplainReason_EXPLAIN_REASON_BACKOFF   ExplainReason = 31
-	ExplainReason_EXPLAIN_REASON_SNOOZED   ExplainReason = 32
+	// An attempt failed, and the next is due at `until`.
+	ExplainReason_EXPLAIN_REASON_BACKOFF ExplainReason = 31
+	// The handler has postponed the execution, which runs again at `until`.
+	ExplainReason_EXPLAIN_REASON_SNOOZED ExplainReason = 32
+	// The execution has succeeded.
 	ExplainReason_EXPLAIN_REASON_SUCCEEDED ExplainReason = 33
 	// The execution became a dead letter.
 	ExplainReason_EXPLAIN_REASON_FAILED ExplainReason = 34
-	// The job or the execution was cancelled.
+	// The job or the execution was cancelled, or a deployment has replaced or pruned the job.
 	ExplainReason_EXPLAIN_REASON_CANCELLED ExplainReason = 35
-	// The execution is suspended until its children have ended, or until a signal comes. Since 0.4.0.
+	// The execution waits for its children; `blocking_job_ids` names some. Since 0.4.0.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_CHILDREN ExplainReason = 36
-	ExplainReason_EXPLAIN_REASON_WAITS_FOR_SIGNAL   ExplainReason = 37
-	// Another job with the same job key has begun, and must end first. Since 0.4.0.
+	// The execution waits for a signal, and times out at `until`. Since 0.4.0.
+	ExplainReason_EXPLAIN_REASON_WAITS_FOR_SIGNAL ExplainReason = 37
+	// Another job with the same job key must end first, with its descendants and its cancelled handlers. Since 0.4.0.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_KEY ExplainReason = 38
 	// Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
 	ExplainReason_EXPLAIN_REASON_MERGED ExplainReason = 39
@@ -82,41 +88,49 @@ const (
 	ExplainReason_EXPLAIN_REASON_SIGNAL_TOO_LATE ExplainReason = 71
 	// A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_WORKER_EJECTED ExplainReason = 72
-	// A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since 0.6.0.
+	// A run that starts at most once, or a Celery task, has begun, and its worker is silent. The cluster gives it up at
+	// `until`. Since 0.6.0.
 	ExplainReason_EXPLAIN_REASON_WORKER_ABSENT ExplainReason = 80
-	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
-	// job is not due yet.
+	// The job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
 	// The scheduled time has come, but the job's jitter delays it.
 	ExplainReason_EXPLAIN_REASON_JITTER ExplainReason = 41
 	// The job is due, and the cluster has not fired it yet.
 	ExplainReason_EXPLAIN_REASON_FIRE_BACKLOG ExplainReason = 42
-	// Missed occurrences run one catch_up_interval apart.
+	// Missed occurrences run one catch_up_interval apart, or a backfill has not reached that time yet.
 	ExplainReason_EXPLAIN_REASON_CATCHING_UP ExplainReason = 43
 	// The leader has not computed the next tick yet.
 	ExplainReason_EXPLAIN_REASON_AWAITING_TICKS ExplainReason = 44
-	ExplainReason_EXPLAIN_REASON_JOB_PAUSED     ExplainReason = 45
+	// The job is paused, or was paused at that time.
+	ExplainReason_EXPLAIN_REASON_JOB_PAUSED ExplainReason = 45
 	// The schedule has ended, or the job has run max_runs times.
-	ExplainReason_EXPLAIN_REASON_COMPLETED           ExplainReason = 46
+	ExplainReason_EXPLAIN_REASON_COMPLETED ExplainReason = 46
+	// The job's dependency rule is not met yet.
 	ExplainReason_EXPLAIN_REASON_UPSTREAM_UNFINISHED ExplainReason = 47
-	ExplainReason_EXPLAIN_REASON_UPSTREAM_FAILED     ExplainReason = 48
+	// The job's dependency rule cannot be met.
+	ExplainReason_EXPLAIN_REASON_UPSTREAM_FAILED ExplainReason = 48
 	// The job has the rule ANY_FAILED, and no upstream failed.
 	ExplainReason_EXPLAIN_REASON_NOT_NEEDED ExplainReason = 53
-	// An earlier run was unfinished, so the occurrence waits or was skipped.
+	// An earlier run was unfinished, so the occurrence waits or was skipped. For a backfill, that may be a run of the job
+	// that has replaced this one, or that this one has replaced.
 	ExplainReason_EXPLAIN_REASON_OVERLAP ExplainReason = 49
 	// The cluster was down or behind, and the catch-up policy skipped the occurrence.
-	ExplainReason_EXPLAIN_REASON_MISSED           ExplainReason = 50
-	ExplainReason_EXPLAIN_REASON_START_DEADLINE   ExplainReason = 51
+	ExplainReason_EXPLAIN_REASON_MISSED ExplainReason = 50
+	// A pause, an earlier run or a lack of workers kept the run from starting before its deadline.
+	ExplainReason_EXPLAIN_REASON_START_DEADLINE ExplainReason = 51
+	// The occurrence was skipped because the job's schedule was changed.
 	ExplainReason_EXPLAIN_REASON_SCHEDULE_CHANGED ExplainReason = 52
-	// The reasons from here on explain why a schedule has no tick at the expected time. This one means that the schedule
-	// does not include that time.
-	ExplainReason_EXPLAIN_REASON_NOT_SCHEDULED     ExplainReason = 60
-	ExplainReason_EXPLAIN_REASON_CALENDAR_MOVED    ExplainReason = 61
+	// The schedule has no tick at that time.
+	ExplainReason_EXPLAIN_REASON_NOT_SCHEDULED ExplainReason = 60
+	// A calendar has moved the tick to another day.
+	ExplainReason_EXPLAIN_REASON_CALENDAR_MOVED ExplainReason = 61
+	// A calendar excludes the tick.
 	ExplainReason_EXPLAIN_REASON_CALENDAR_EXCLUDED ExplainReason = 62
 	// An exclude expression covers the time.
 	ExplainReason_EXPLAIN_REASON_EXCLUDED ExplainReason = 63
 	// The time did not exist, because the clocks went forward.
-	ExplainReason_EXPLAIN_REASON_CLOCK_CHANGE    ExplainReason = 64
+	ExplainReason_EXPLAIN_REASON_CLOCK_CHANGE ExplainReason = 64
+	// The job did not exist at that time.
 	ExplainReason_EXPLAIN_REASON_NOT_CREATED_YET ExplainReason = 65
 	// No record of that time is kept, or the search did not reach it.
 	ExplainReason_EXPLAIN_REASON_NO_RECORD ExplainReason = 66

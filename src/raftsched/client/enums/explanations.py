@@ -7,49 +7,62 @@ class ExplainReason(StrEnum):
     as UNSPECIFIED.
 
     * NO_QUORUM: The responding node cannot reach a majority.
-    * DISKS_FULL: The disks are nearly full, so calls that add work are refused.
-    * CLOCK_AHEAD: The replicated clock is ahead of the nodes' clocks, and stands still.
+    * DISKS_FULL: The disks are nearly full, so the cluster refuses new work, and may have suspended the registered
+      jobs.
+    * CLOCK_AHEAD: The replicated clock is ahead of the real time, and stands still until the real time catches up.
     * NODE_OVERLOADED: Ready or due work waits while a node cannot keep up with its workers, so more workers would not
       help. Since 0.5.0.
-    * QUEUE_PAUSED: The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its
-      queue is paused.
+    * QUEUE_PAUSED: The queue of the ready execution is paused.
+    * NO_WORKER: No worker serves the execution's queue and namespace, or none accepts so large a payload.
     * NO_HANDLER: Workers serve the queue, but none has the handler.
     * WORKERS_DRAINING: All suitable workers are shutting down.
     * LIMIT_FULL: The concurrency limit of a queue, tenant or handler is reached.
+    * RATE_LIMITED: A rate limit is reached.
     * HANDLER_PACED: The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
     * CIRCUIT_OPEN: The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
+    * CONCURRENCY_KEY_TAKEN: Other executions have used up the limit of the concurrency key.
     * SUSPECTED: Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
+    * HIGHER_PRIORITY_FIRST: Executions with a higher priority wait for the same workers.
     * WORKERS_BUSY: The queue's workers are busy with other executions; there is no other obstacle.
     * IDLE: The queue has no ready or running executions.
-    * RUNNING: The reasons from here to CANCELLED give the state of an execution that is not ready. This one means that
-      it is running.
-    * BACKOFF: An attempt failed, and the next waits for its backoff.
+    * RUNNING: The execution is running.
+    * BACKOFF: An attempt failed, and the next is due at `until`.
+    * SNOOZED: The handler has postponed the execution, which runs again at `until`.
+    * SUCCEEDED: The execution has succeeded.
     * FAILED: The execution became a dead letter.
-    * CANCELLED: The job or the execution was cancelled.
-    * WAITS_FOR_CHILDREN: The execution is suspended until its children have ended, or until a signal comes. Since
-      0.4.0.
-    * WAITS_FOR_KEY: Another job with the same job key has begun, and must end first. Since 0.4.0.
+    * CANCELLED: The job or the execution was cancelled, or a deployment has replaced or pruned the job.
+    * WAITS_FOR_CHILDREN: The execution waits for its children; `blocking_job_ids` names some. Since 0.4.0.
+    * WAITS_FOR_SIGNAL: The execution waits for a signal, and times out at `until`. Since 0.4.0.
+    * WAITS_FOR_KEY: Another job with the same job key must end first, with its descendants and its cancelled handlers.
+      Since 0.4.0.
     * MERGED: Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
     * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
     * SIGNAL_TOO_LATE: Only in `also`: a signal came after its wait had timed out, and the handler had gone on without
       it. Since 0.5.0.
     * WORKER_EJECTED: A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
-    * WORKER_ABSENT: A run that starts at most once has begun, and its worker is silent. The cluster waits for it. Since
-      0.6.0.
-    * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one
-      means that the job is not due yet.
+    * WORKER_ABSENT: A run that starts at most once, or a Celery task, has begun, and its worker is silent. The cluster
+      gives it up at `until`. Since 0.6.0.
+    * NOT_DUE: The job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
     * FIRE_BACKLOG: The job is due, and the cluster has not fired it yet.
-    * CATCHING_UP: Missed occurrences run one catch_up_interval apart.
+    * CATCHING_UP: Missed occurrences run one catch_up_interval apart, or a backfill has not reached that time yet.
     * AWAITING_TICKS: The leader has not computed the next tick yet.
+    * JOB_PAUSED: The job is paused, or was paused at that time.
     * COMPLETED: The schedule has ended, or the job has run max_runs times.
+    * UPSTREAM_UNFINISHED: The job's dependency rule is not met yet.
+    * UPSTREAM_FAILED: The job's dependency rule cannot be met.
     * NOT_NEEDED: The job has the rule ANY_FAILED, and no upstream failed.
-    * OVERLAP: An earlier run was unfinished, so the occurrence waits or was skipped.
+    * OVERLAP: An earlier run was unfinished, so the occurrence waits or was skipped. For a backfill, that may be a run
+      of the job that has replaced this one, or that this one has replaced.
     * MISSED: The cluster was down or behind, and the catch-up policy skipped the occurrence.
-    * NOT_SCHEDULED: The reasons from here on explain why a schedule has no tick at the expected time. This one means
-      that the schedule does not include that time.
+    * START_DEADLINE: A pause, an earlier run or a lack of workers kept the run from starting before its deadline.
+    * SCHEDULE_CHANGED: The occurrence was skipped because the job's schedule was changed.
+    * NOT_SCHEDULED: The schedule has no tick at that time.
+    * CALENDAR_MOVED: A calendar has moved the tick to another day.
+    * CALENDAR_EXCLUDED: A calendar excludes the tick.
     * EXCLUDED: An exclude expression covers the time.
     * CLOCK_CHANGE: The time did not exist, because the clocks went forward.
+    * NOT_CREATED_YET: The job did not exist at that time.
     * NO_RECORD: No record of that time is kept, or the search did not reach it.
     """
 

@@ -69,10 +69,10 @@ async def test_invalid_requests_are_refused(harness: Harness, api: Api) -> None:
         assert refusal.field == field
 
 
-def test_every_reason_is_in_the_client_the_manual_and_a_test() -> None:
+def test_every_reason_is_in_the_client_the_reference_and_a_test() -> None:
     reasons = {value.name.removeprefix("EXPLAIN_REASON_") for value in explain_pb2.ExplainReason.DESCRIPTOR.values}
     assert reasons == set(ExplainReason)
     here = Path(__file__).parent
     tests = [*here.glob("test_*.py"), here.parent / "health" / "test_workers.py"]
-    for paths in (tests, [here.parents[3] / "docs" / "why.md"]):
-        assert reasons - set(re.findall(r"\w+", "".join(path.read_text() for path in paths))) <= {"UNSPECIFIED"}
+    assert reasons - set(re.findall(r"\w+", "".join(path.read_text() for path in tests))) <= {"UNSPECIFIED"}
+    assert reasons - set(re.findall(r"\* (\w+): ", ExplainReason.__doc__)) == {"UNSPECIFIED"}
