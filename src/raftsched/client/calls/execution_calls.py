@@ -6,6 +6,7 @@ from datetime import datetime
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import assign, build, counted_from, extend, set_time
 from raftsched.client.messages.names import key_fields, pages_with_predecessors
 from raftsched.client.transport import request_ids
@@ -86,7 +87,7 @@ class ExecutionCalls(ClientPart):
         pages = pages_with_predecessors(
             self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable
         )
-        return self._items(pages, lambda page: map(convert.skipped_value, page.occurrences))
+        return self._items(pages, lambda page: (from_message(SkippedOccurrence, one) for one in page.occurrences))
 
     def occurrences(
         self,

@@ -7,6 +7,7 @@ from typing import Any
 from raftsched.client.calls.part import Change, ClientPart
 from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages import convert
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.payloads import encode_payload
@@ -158,7 +159,7 @@ class JobCalls(ClientPart):
         if payload is not None:
             request.payload, request.derived_content_type = encode_payload(payload)
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
-        return convert.triggered_value(response)
+        return from_message(Triggered, response)
 
     async def _change_job(self, job: int | str, method: Method[Change, Response], request: Change) -> Response:
         return await change_job(self, job, partial(self._mutate, method), request)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build
 from raftsched.client.types.values import Limit, LimitScope
 from raftsched.v1 import limit_pb2
@@ -60,13 +61,13 @@ class LimitCalls(ClientPart):
             },
         )
         response = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
-        return convert.limit_value(response.limit)
+        return from_message(Limit, response.limit)
 
     def limits(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Limit]:
         """Lists all limits by scope and name, each with its number of currently leased executions."""
         request = build(limit_pb2.ListLimitsRequest, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.limits.ListLimits, request, linearizable)
-        return self._items(pages, lambda page: map(convert.limit_value, page.limits))
+        return self._items(pages, lambda page: (from_message(Limit, one) for one in page.limits))
 
     async def delete_limit(self, scope: LimitScope, name: str, *, request_id: str | None = None) -> None:
         """Deletes a limit. Does nothing if the limit does not exist."""

@@ -6,7 +6,6 @@ from itertools import islice
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -83,7 +82,7 @@ class QueueCalls(ClientPart):
         """Lists the connected workers, or only those that serve `queue`, by session id."""
         request = build(queue_pb2.ListWorkersRequest, queue=queue, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListWorkers, request, linearizable)
-        return self._items(pages, lambda page: map(convert.worker_value, page.workers))
+        return self._items(pages, lambda page: (from_message(WorkerStatus, one) for one in page.workers))
 
     async def hosts(
         self, names: Iterable[str] = (), *, handler: str = "shell.run", linearizable: bool = False

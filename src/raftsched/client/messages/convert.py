@@ -280,7 +280,7 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         failure_group=execution.failure_group,
         change_time=optional_time(execution, "change_time"),
         discarded=execution.discarded,
-        attempts=tuple(map(_attempt, execution.attempts)),
+        attempts=tuple(map(partial(from_message, values.Attempt), execution.attempts)),
         parent=from_message(values.Parent, execution.parent) if execution.HasField("parent") else None,
         children=from_message(values.ChildCounts, execution.children) if execution.HasField("children") else None,
         waiting=from_message(values.Waiting, execution.waiting) if execution.HasField("waiting") else None,
@@ -291,18 +291,6 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
 
 def _progress(progress: execution_pb2.Progress) -> Progress:
     return progress_value(progress, attempt=progress.attempt, report_time=optional_time(progress, "report_time"))
-
-
-def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
-    return from_message(values.Attempt, attempt)
-
-
-def triggered_value(response: job_pb2.TriggerJobResponse) -> values.Triggered:
-    return from_message(values.Triggered, response)
-
-
-def skipped_value(skipped: execution_pb2.SkippedOccurrence) -> values.SkippedOccurrence:
-    return from_message(values.SkippedOccurrence, skipped)
 
 
 def occurrence_value(occurrence: execution_pb2.Occurrence) -> values.Occurrence:
@@ -335,10 +323,6 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
     )
 
 
-def worker_value(worker: cluster_pb2.Worker) -> cluster_values.WorkerStatus:
-    return from_message(cluster_values.WorkerStatus, worker)
-
-
 def fill_limit(
     message: limit_pb2.Limit | limit_pb2.DeleteLimitRequest, scope: values.LimitScope, fields: Mapping[str, Any]
 ) -> None:
@@ -346,10 +330,6 @@ def fill_limit(
     assign(message, "scope", f"LIMIT_SCOPE_{member_name(values.LimitScope, scope, 'scope')}")
     for field, value in fields.items():
         assign(message, field, value)
-
-
-def limit_value(limit: limit_pb2.Limit) -> values.Limit:
-    return from_message(values.Limit, limit)
 
 
 def node_values(nodes: Iterable[cluster_pb2.Node]) -> tuple[cluster_values.NodeStatus, ...]:
