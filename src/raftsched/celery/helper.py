@@ -12,8 +12,6 @@ from collections.abc import Callable
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import Call, Frames, Setup, frame
 
-logger = logging.getLogger(__name__)
-
 _READ_BYTES = 1 << 18
 # The helper waits up to 10 s for the cluster to confirm the last outcomes, and then says goodbye.
 _EXIT_TIMEOUT_S = 20.0

@@ -4,7 +4,7 @@ Each node hashes its state as of one log index, checks its log, and compares the
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -114,16 +114,10 @@ def _start(addresses: Sequence[str], credentials: grpc.ChannelCredentials | None
 
 
 def _poll(
-    nodes: Sequence[NodeReport],
-    index: int,
-    credentials: grpc.ChannelCredentials | None,
-    *,
-    wait_s: float,
-    show: Show = lambda _: None,
-    now: Callable[[], float] = time.monotonic,
+    nodes: Sequence[NodeReport], index: int, credentials: grpc.ChannelCredentials | None, *, wait_s: float, show: Show
 ) -> list[NodeVerdict]:
     """Polls the nodes until each has finished or stopped responding, or until `wait_s` has passed."""
-    begun_s = now()
+    begun_s = time.monotonic()
     verdicts = [
         NodeVerdict(
             node.id,
@@ -139,8 +133,8 @@ def _poll(
     while True:
         for one in verdicts:
             if one.dial_address:
-                _ask(one, verdicts, index, credentials, now)
-        now_s = now()
+                _ask(one, verdicts, index, credentials)
+        now_s = time.monotonic()
         _give_up_on_unreachable(verdicts, now_s - begun_s)
         show("; ".join(f"node {node.id}: {one.verdict}" for node, one in zip(nodes, verdicts, strict=True)))
         if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in verdicts):
@@ -181,11 +175,7 @@ def _apply_peer_results(verdicts: Sequence[NodeVerdict], response: cluster_pb2.G
 
 
 def _ask(
-    one: NodeVerdict,
-    verdicts: Sequence[NodeVerdict],
-    index: int,
-    credentials: grpc.ChannelCredentials | None,
-    now: Callable[[], float],
+    one: NodeVerdict, verdicts: Sequence[NodeVerdict], index: int, credentials: grpc.ChannelCredentials | None
 ) -> None:
     """Polls one node and updates its verdict, and the verdicts of unreachable nodes that it reports on."""
     if one.verdict in {_DIVERGED, _RESTARTED, "DAMAGED", "DIFFERS"}:
@@ -201,11 +191,11 @@ def _ask(
                 cluster_pb2.GetVerificationRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata()
             )
     except RaftschedError as error:
-        if now() - one.last_response_s >= _SILENCE_S:
+        if time.monotonic() - one.last_response_s >= _SILENCE_S:
             one.verdict = _NO_RESPONSE
             one.problem = "" if isinstance(error, Unavailable) else error.message
         return
-    one.last_response_s = now()
+    one.last_response_s = time.monotonic()
     if response.index >= index and response.state == cluster_pb2.VERIFICATION_STATE_SAME:
         _apply_peer_results(verdicts, response)
     if response.node not in (0, one.id):

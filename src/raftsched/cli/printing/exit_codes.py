@@ -18,7 +18,6 @@ from raftsched.common import masking
 from raftsched.common.installation import OPERATOR_MODULES, NotInstalled, obstacle_to_server
 
 # `main.py` explains these codes in `raftsched --help`.
-OK = 0
 ERROR = 1
 USAGE = 2
 NOT_FOUND = 3
