@@ -1,7 +1,7 @@
 """The command `journal` of the groups `job` and `execution`."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
@@ -10,6 +10,7 @@ from rich.text import Text
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.executions.timeline import ChildNode, EntryNode, add_descendants, read_entries
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import counts_text, family_facts
@@ -40,7 +41,6 @@ from raftsched.client import (
 from raftsched.model.failure_groups import main_line
 from raftsched.model.phrases import listed, rough_duration
 
-_Command = Callable[..., None]
 _COLUMNS = ("entry", "outcome", "timeline", "took")
 _BAR_WIDTH = 16
 # With less room than this, details go below their rows.
@@ -59,18 +59,14 @@ class _Row(NamedTuple):
     detail: str = ""
 
 
-def _journal_options(command: _Command) -> _Command:
-    options = (
-        click.option("--limit", type=WholeNumber(1), default=40, show_default=True, help="Number of entries to show."),
-        click.option("--start", type=WholeNumber(0), help="Position of the first entry.  [default: show the newest]"),
-        click.option(
-            "--children", type=WholeNumber(1, 1_000), default=6, show_default=True, help="Children to show per spawn."
-        ),
-        click.option("--depth", type=WholeNumber(0), help="Generations of children to show.  [default: all]"),
-    )
-    for option in reversed(options):
-        command = option(command)
-    return command
+_journal_options = option_group(
+    click.option("--limit", type=WholeNumber(1), default=40, show_default=True, help="Number of entries to show."),
+    click.option("--start", type=WholeNumber(0), help="Position of the first entry.  [default: show the newest]"),
+    click.option(
+        "--children", type=WholeNumber(1, 1_000), default=6, show_default=True, help="Children to show per spawn."
+    ),
+    click.option("--depth", type=WholeNumber(0), help="Generations of children to show.  [default: all]"),
+)
 
 
 @click.command("journal", epilog=EXIT_CODES_HELP)

@@ -1,7 +1,7 @@
 """The commands `tree` and `signal` of the groups `job` and `execution`."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, namespace_option
 from raftsched.cli.parsing.values import NON_EMPTY, WholeNumber
 from raftsched.cli.printing.children import counts_text
@@ -19,8 +20,6 @@ from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Child, SyncClient
 from raftsched.model.failure_groups import main_line
 
-_Command = Callable[..., None]
-
 
 @dataclass(frozen=True, slots=True)
 class _Descendant:
@@ -30,15 +29,11 @@ class _Descendant:
     child: Child
 
 
-def _tree_options(command: _Command) -> _Command:
-    options = (
-        click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."),
-        click.option("--depth", type=WholeNumber(1), help="Number of generations to show.  [default: all]"),
-        click.option("--failed", is_flag=True, help="Show only failed children, and their failed children."),
-    )
-    for option in options:
-        command = option(command)
-    return command
+_tree_options = option_group(
+    click.option("--failed", is_flag=True, help="Show only failed children, and their failed children."),
+    click.option("--depth", type=WholeNumber(1), help="Number of generations to show.  [default: all]"),
+    click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."),
+)
 
 
 @click.command("tree", epilog=EXIT_CODES_HELP)
