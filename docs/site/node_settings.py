@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from itertools import groupby
 
 import click
+from setting_help import SETTINGS_WITHOUT_OPTION
 
 from raftsched.cli.node.command import node
-from raftsched.cli.node.setting_help import SETTINGS_WITHOUT_OPTION
 from raftsched.cli.node.settings import VARIABLES
 
 _INTRODUCTION = """# Node settings

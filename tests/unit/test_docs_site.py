@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from docs.site.setting_help import SETTINGS_WITHOUT_OPTION
 from raftsched import client
 from raftsched.api.http.routes import ROUTES
-from raftsched.cli.node.setting_help import SETTINGS_WITHOUT_OPTION
 from raftsched.cli.node.settings import VARIABLES, node_config, read_settings_file
 from tests.unit.pages import ROOT, code_blocks
 

@@ -1,6 +1,6 @@
 """Describes the node settings that have no option, and so can be set only in the file or by a variable.
 
-docs/site/node_settings.py combines these texts with the options' help into the reference of all node settings.
+node_settings.py combines these texts with the options' help into the reference of all node settings.
 """
 
 from typing import NamedTuple
