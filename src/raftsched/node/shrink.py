@@ -15,6 +15,7 @@ from raftsched.node.repair import STATE, checked_files, open_state
 from raftsched.store.content import content_hash
 from raftsched.store.environment import STAGED_NAME, read_copy
 from raftsched.store.files.disk_space import allocated_bytes
+from raftsched.store.image import write_copy
 
 
 class Shrunk(NamedTuple):
@@ -34,7 +35,7 @@ def shrink(data_dir: Path) -> Shrunk:
     with checked_files(directory), open_state(directory) as store:
         try:
             # A store that has applied no entry has nothing to gain, and `install` would refuse its copy.
-            if store.copy_to(copy).applied_index:
+            if write_copy(store, copy).applied_index:
                 # The copy gets the old file's owner, because this command may run as root and the node as another user.
                 os.chown(copy, old.st_uid, old.st_gid)
                 shutil.copymode(data, copy)

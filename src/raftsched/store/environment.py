@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import gc
-import logging
 import shutil
 import threading
 import time
@@ -39,8 +38,6 @@ from raftsched.store.formats import check_level, format_of_level, level_of_forma
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.pacing import Pace
 
-logger = logging.getLogger(__name__)
-
 LEAST_MAP_BYTES = 1 << 40
 # A process has 128 TiB of address space, and a snapshot is mapped at the same time as the store that it replaces.
 MOST_MAP_BYTES = 1 << 45
@@ -62,10 +59,6 @@ _SYSTEM_ERRORS = (lmdb.Error, lmdb.DiskError, lmdb.MapFullError, lmdb.MemoryErro
 STAGED_NAME = "data.mdb.new"
 
 Table = lmdb._Database
-
-# The size of one transaction of `_copy_rows`. It bounds memory, and how long other threads wait for the GIL.
-_COPY_BATCH_ROWS = 2_000
-_COPY_BATCH_BYTES = 4 << 20
 
 
 @dataclass(frozen=True)
@@ -408,10 +401,6 @@ class Store:
         # True while `install` swaps the files. New readers wait for it.
         self._replacing = False
         self._closed = False
-        # Whether the file is known to have a leaked page: a page that is neither in use nor listed as free. LMDB
-        # refuses a compacting copy of such a file, but only after reading all of it, so later copies go row by row at
-        # once.
-        self._has_leak = False
         # Describes corruption that a reader has found, on any thread; "" if there is none. The node polls it, and must
         # then stop.
         self.corruption = ""
@@ -550,39 +539,16 @@ class Store:
 
         Any thread may call it. Raises OSError, and does so before it starts unless the copy's disk has 1.25 times
         `View.used_bytes` free: the store cannot reuse pages during a copy, so a copy that fills the disk would make the
-        store's own writes fail.
+        store's own writes fail. Raises lmdb.IncompatibleError for a file with leaked pages; see `image.write_copy`.
         """
         with self.read() as view, self.readahead.scanning():
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free
             if free < needed:
                 raise OSError(errno.ENOSPC, f"a copy of the state needs {needed >> 20} MiB, {free >> 20} are free")
-            self._copy(view, path)
+            with path.open("xb") as file:
+                self._env.copyfd(file.fileno(), compact=True, txn=view.txn)
+                system.sync_file(file.fileno())
             return view.state()
-
-    def _copy(self, view: View, path: Path) -> None:
-        with path.open("xb") as file:
-            if not self._has_leak:
-                try:
-                    self._env.copyfd(file.fileno(), compact=True, txn=view.txn)
-                except lmdb.IncompatibleError:
-                    logger.warning("%s has pages that are neither used nor free: copying it row by row", self.path)
-                    self._has_leak = True
-                    file.truncate(0)
-                else:
-                    system.sync_file(file.fileno())
-                    return
-        with lmdb.Environment(
-            str(path),
-            # LMDB's `map_size` limits the size of the copy. Its rows need no more than `used_bytes`. It is written in
-            # many commits, so the limit also allows for the pages that these commits free.
-            map_size=2 * view.used_bytes + (1 << 30),
-            subdir=False,
-            lock=False,
-            sync=False,
-            max_dbs=len(TABLE_NAMES),
-            lib_version=LMDB_MAJOR,
-        ) as target:
-            _copy_rows({name: view.txn.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path, *, is_placeholder: bool = False) -> None:
         """Replaces the whole store with an image (image.py) or a file from `copy_to`, which is moved into place.
@@ -634,7 +600,6 @@ class Store:
 
     def _open(self) -> None:
         self._shared_by_views = -1, {}
-        self._has_leak = False
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
         self.readahead = Readahead(self.path / "data.mdb", self._env.info()["map_size"])
@@ -708,7 +673,7 @@ def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database
 
 @contextmanager
 def read_copy(path: Path) -> Iterator[View]:
-    """Opens a view of a file from this release's `Store.copy_to`."""
+    """Opens a view of a file from this release's `image.write_copy`."""
     with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
         tables = Tables(*(environment.open_db(name.encode(), create=False) for name in TABLE_NAMES))
         with environment.begin() as txn:
@@ -734,32 +699,3 @@ def _check_copy(path: Path, map_size: int) -> None:
         raise unusable(path, error) from error
     finally:
         environment.close()
-
-
-def _copy_rows(tables: Mapping[str, Iterable[Row]], target: lmdb.Environment) -> None:
-    """Writes the rows of each named table, in key order, into an empty environment, and syncs it. Raises lmdb.Error.
-
-    This is the fallback of `Store.copy_to`. It is slower than LMDB's compacting copy, but also works for a file with
-    leaked pages: pages that are neither in use nor listed as free.
-    """
-    for name, table_rows in tables.items():
-        table = target.open_db(name.encode())
-        for batch in _batches(table_rows):
-            with target.begin(write=True) as txn:
-                _, added = txn.cursor(table).putmulti(batch, append=True)
-            if added != len(batch):
-                raise lmdb.CorruptedError(f"the keys of the table {name} are out of order")
-    target.sync(True)
-
-
-def _batches(table_rows: Iterable[Row]) -> Iterator[list[Row]]:
-    batch: list[Row] = []
-    size = 0
-    for key, value in table_rows:
-        batch.append((key, value))
-        size += len(value)
-        if len(batch) >= _COPY_BATCH_ROWS or size >= _COPY_BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch

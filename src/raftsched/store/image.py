@@ -3,16 +3,22 @@
 Snapshots and backups carry an image, which their receiver uses as its store. It has no trace of deleted rows.
 """
 
+import logging
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+
+import lmdb
 
 from raftsched.store.batches import Batches
 from raftsched.store.environment import TABLE_NAMES, Store, View, level_of
 from raftsched.store.files.backup_file import BackupHeader, backup_chunks, describe
 from raftsched.store.files.page_writer import HEAD_BYTES, PAGE_BYTES, PageWriter, TreeWriter
 from raftsched.store.meta import id_gaps
+from raftsched.store.meta.meta_rows import StateRow
 from raftsched.store.scan import Scan
+
+logger = logging.getLogger(__name__)
 
 
 class Image:
@@ -73,3 +79,17 @@ def backup_of(view: View, *, cluster_id: str, node: int, version: str) -> tuple[
         pass
     header = image.backup_header(cluster_id=cluster_id, node=node, version=version)
     return header, backup_chunks(header, image.pieces())
+
+
+def write_copy(store: Store, path: Path) -> StateRow:
+    """Like `Store.copy_to`, but also for a file with *leaked* pages, which are neither in use nor listed as free.
+
+    LMDB refuses to compact such a file, so its copy is an image. That is slower, and is synced only by `Store.install`.
+    """
+    try:
+        return store.copy_to(path)
+    except lmdb.IncompatibleError:
+        logger.warning("%s has pages that are neither used nor free: copying it row by row", store.path)
+    with store.read() as view, store.readahead.scanning():
+        Image(view, view.batches).write_to(path)
+        return view.state()

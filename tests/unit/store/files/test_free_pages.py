@@ -13,6 +13,7 @@ from raftsched.store.environment import Store
 from raftsched.store.files.disk_space import allocated_bytes
 from raftsched.store.files.pages import Pages
 from raftsched.store.files.structure import check_structure
+from raftsched.store.image import write_copy
 from raftsched.store.meta import meta_keys, meta_rows
 
 MIB = 1 << 20
@@ -111,12 +112,10 @@ def test_a_state_with_a_leaked_page_is_copied_whole_and_the_copy_has_no_leak(
         root = max(pages.roots(), key=lambda root: root.commit)
         pages.renumber(root, last_page=root.last_page + 1, commit=root.commit)
     with closing(Store(store.path)) as leaking:
-        leaking.copy_to(tmp_path / "first")
-        leaking.copy_to(tmp_path / "second")
+        write_copy(leaking, tmp_path / "first")
     with closing(Store(tmp_path / "other")) as other:
-        for name in ("first", "second"):
-            check_structure(tmp_path / name)
-            other.install(tmp_path / name)
-            assert content(other) == before
-        other.copy_to(tmp_path / "third")
+        check_structure(tmp_path / "first")
+        other.install(tmp_path / "first")
+        assert content(other) == before
+        write_copy(other, tmp_path / "second")
     assert caplog.text.count("row by row") == 1
