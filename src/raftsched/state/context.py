@@ -45,6 +45,7 @@ from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.arrays import Ints
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
@@ -334,26 +335,15 @@ class ApplyContext:
 
     def _load_jobs(self, prefix: bytes) -> set[bytes]:
         """Returns the packed job ids that are stored under this prefix in the `meta` table."""
-        cursor = self.writer.cursor(self.tables.meta)
-        jobs = set()
-        if cursor.set_range(prefix):
-            for key in cursor.iternext(values=False):
-                if not key.startswith(prefix):
-                    break
-                jobs.add(key[len(prefix) :])
-        return jobs
+        return {key.removeprefix(prefix) for key in keys_with_prefix(self.writer.cursor(self.tables.meta), prefix)}
 
     def _load_sessions(self) -> dict[int, rows.SessionRow]:
         """Loads the open sessions. They are found through `deadlines`, where every open session has an expiry row."""
         sessions = {}
-        cursor = self.writer.cursor(self.tables.deadlines)
-        if cursor.set_range(bytes((keys.SESSION_EXPIRY,))):
-            for key in cursor.iternext(values=False):
-                kind, _, session, _ = keys.unpack_deadline(key)
-                if kind != keys.SESSION_EXPIRY:
-                    break
-                value = self.writer.get_all(self.tables.sessions, [keys.pack_id(session)])[0]
-                sessions[session] = rows.SessionRow.unpack(value)
+        for key in keys_with_prefix(self.writer.cursor(self.tables.deadlines), bytes((keys.SESSION_EXPIRY,))):
+            _, _, session, _ = keys.unpack_deadline(key)
+            value = self.writer.get_all(self.tables.sessions, [keys.pack_id(session)])[0]
+            sessions[session] = rows.SessionRow.unpack(value)
         return sessions
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 import lmdb
 
@@ -33,6 +34,11 @@ def keys_with_prefix(cursor: lmdb.Cursor[bytes], prefix: bytes, start: bytes = b
             if not key.startswith(prefix):
                 return
             yield key
+
+
+def first_keys(cursor: lmdb.Cursor[bytes], prefix: bytes, limit: int | None = None) -> list[bytes]:
+    """Returns up to `limit` keys with this prefix."""
+    return [*islice(keys_with_prefix(cursor, prefix), limit)]
 
 
 def heads_with_prefix(

@@ -6,8 +6,6 @@ state. When the matching membership entry is applied, its record and request id 
 in the meantime.
 """
 
-from itertools import takewhile
-
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
@@ -17,6 +15,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Repeated
 from raftsched.state.rules import audit
 from raftsched.state.rules.requests import request_ids
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.records import audit_rows
 
 # How long an announcement is kept. Raft makes or rejects a change within seconds, so the change in an older
@@ -89,8 +88,5 @@ def _remember_request_id(context: ApplyContext, command: command_pb2.AnnounceMem
 
 def _pending_announcements(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:
     """Returns the key and command of each announcement that has not been fulfilled yet."""
-    cursor = context.writer.cursor(context.tables.meta)
-    if not cursor.set_range(audit_rows.META_ANNOUNCED):
-        return []
-    found = takewhile(lambda item: item[0].startswith(audit_rows.META_ANNOUNCED), cursor.iternext())
+    found = with_prefix(context.writer, context.tables.meta, audit_rows.META_ANNOUNCED)
     return [(key, command_pb2.AnnounceMember.FromString(value)) for key, value in found]

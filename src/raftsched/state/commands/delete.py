@@ -25,6 +25,7 @@ from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel_when_leased, find_cancellable
 from raftsched.store import arrays, keys, rows
+from raftsched.store.cursors import first_keys
 from raftsched.store.executions import families
 from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
@@ -170,13 +171,7 @@ def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row
 
 def _remove_skipped(context: ApplyContext, packed_job: bytes) -> int:
     """Removes up to SLICE_ROWS of the job's ranges of skipped ticks, and returns their number."""
-    cursor = context.writer.cursor(context.tables.skipped)
-    found: list[bytes] = []
-    if cursor.set_range(packed_job):
-        for key in cursor.iternext(values=False):
-            if not key.startswith(packed_job) or len(found) == SLICE_ROWS:
-                break
-            found.append(key)
+    found = first_keys(context.writer.cursor(context.tables.skipped), packed_job, SLICE_ROWS)
     if found:
         context.writer.delete_adjacent(context.tables.skipped, found)
     return len(found)

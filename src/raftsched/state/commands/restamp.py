@@ -8,7 +8,7 @@ job before a replaced tick is due.
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import islice, takewhile
+from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -22,6 +22,7 @@ from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.store import keys, rows
+from raftsched.store.cursors import first_keys
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 
@@ -140,11 +141,7 @@ def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[b
 
 def _forget_changes(context: ApplyContext, limit: int) -> bool:
     """Removes up to `limit` records of changed schedules after the scan, and returns whether none remain."""
-    cursor = context.writer.cursor(context.tables.meta)
-    found: list[bytes] = []
-    if cursor.set_range(meta_keys.META_RESTAMP_AFTER):
-        changes = takewhile(lambda key: key.startswith(meta_keys.META_RESTAMP_AFTER), cursor.iternext(values=False))
-        found += islice(changes, limit)
+    found = first_keys(context.writer.cursor(context.tables.meta), meta_keys.META_RESTAMP_AFTER, limit)
     for key in found:
         context.writer.delete(context.tables.meta, key)
     return len(found) < limit

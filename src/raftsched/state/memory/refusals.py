@@ -6,7 +6,7 @@ because a name was taken or a calendar was missing, might succeed the second tim
 """
 
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, Rejected, Result, SchedulesChanged
-from raftsched.store import keys
+from raftsched.store.cursors import first_keys
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
@@ -25,7 +25,7 @@ class Refusals:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        self._known = {meta_keys.refused_request(row) for row in self._oldest(keys.MAX_ID)}
+        self._known = {meta_keys.refused_request(row) for row in self._oldest()}
 
     def __contains__(self, command: tuple[int, int]) -> bool:
         return command in self._known
@@ -41,16 +41,9 @@ class Refusals:
                 self._writer.delete(table, row)
                 self._known.discard(meta_keys.refused_request(row))
 
-    def _oldest(self, limit: int) -> list[bytes]:
+    def _oldest(self, limit: int | None = None) -> list[bytes]:
         """Returns the keys of up to `limit` stored records, oldest first."""
-        found: list[bytes] = []
-        cursor = self._writer.cursor(self._writer.tables.meta)
-        if cursor.set_range(meta_keys.META_REFUSED):
-            for key in cursor.iternext(values=False):
-                if not key.startswith(meta_keys.META_REFUSED) or len(found) == limit:
-                    break
-                found.append(key)
-        return found
+        return first_keys(self._writer.cursor(self._writer.tables.meta), meta_keys.META_REFUSED, limit)
 
 
 _REFUSALS = Rejected, CancelNeedsWorker

@@ -6,6 +6,7 @@ state/commands/sweep.py runs the sweep in bounded slices. An id is marked once i
 from collections import Counter
 from collections.abc import Iterable
 
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import sweep_rows
 from raftsched.store.meta.sweep_rows import IDS_PER_ROW, META_MARKS, META_SWEEP, META_SWEPT, SweepRow
 from raftsched.store.writer import Writer
@@ -33,14 +34,10 @@ class SweepMarks:
         self._bits: dict[tuple[int, int], int] = {}
         # The number of marked ids, by kind.
         self._counts: Counter[int] = Counter()
-        cursor = writer.cursor(self._meta)
-        if cursor.set_range(META_MARKS):
-            for key, value in cursor.iternext():
-                if not key.startswith(META_MARKS):
-                    break
-                kind, group = sweep_rows.unpack_marks_key(key)
-                bits = self._bits[kind, group] = int.from_bytes(value)
-                self._counts[kind] += bits.bit_count()
+        for key, value in with_prefix(writer, self._meta, META_MARKS):
+            kind, group = sweep_rows.unpack_marks_key(key)
+            bits = self._bits[kind, group] = int.from_bytes(value)
+            self._counts[kind] += bits.bit_count()
 
     @property
     def is_empty(self) -> bool:

@@ -27,6 +27,7 @@ from raftsched.state.memory.catalog import Catalog, Schedule
 from raftsched.state.memory.next_ticks import NextTicks
 from raftsched.state.memory.tick_versions import TickTableVersions
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import first_keys
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
@@ -224,7 +225,7 @@ class TickTables:
 
     def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         """Replaces a schedule's whole table, and numbers the ticks from 1. No job may still need the old ticks."""
-        old = self._keys_before(schedule.id, keys.MAX_MS)
+        old = first_keys(self._writer.cursor(self._tables.ticks), keys.pack_small_id(schedule.id))
         if old:
             self._writer.delete_adjacent(self._tables.ticks, old)
         self.rules.write(schedule, rules or meta_rows.TickTableRow())
@@ -301,7 +302,7 @@ class TickTables:
 
         A result below `limit` means that the table is now gone, together with its rows in `meta`.
         """
-        old = self._keys_before(schedule, keys.MAX_MS, limit)
+        old = first_keys(self._writer.cursor(self._tables.ticks), keys.pack_small_id(schedule), limit)
         if old:
             self._writer.delete_adjacent(self._tables.ticks, old)
         if len(old) < limit:
@@ -345,17 +346,6 @@ class TickTables:
         if self._writer.get(self._tables.meta, place) != first:
             self._writer.put(self._tables.meta, place, first)
         return True
-
-    def _keys_before(self, schedule: int, before_ms: int, limit: int | None = None) -> list[bytes]:
-        found = []
-        cursor = self._writer.cursor(self._tables.ticks)
-        if cursor.set_range(keys.tick(schedule, 0)):
-            end = keys.tick(schedule, before_ms)
-            for key in islice(cursor.iternext(values=False), limit):
-                if key >= end:
-                    break
-                found.append(key)
-        return found
 
     def _plan_extension(self, schedule: Schedule) -> None:
         """Recomputes the time from which a cron schedule's table needs extending."""

@@ -13,6 +13,7 @@ from itertools import chain, groupby, islice, takewhile
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import Table, View
 from raftsched.store.records import audit_rows
 from raftsched.store.records.audit_rows import Head
@@ -200,6 +201,4 @@ def _boundary(view: View, table: Table, is_beyond: Callable[[Head], bool]) -> by
 
 
 def _backwards(view: View, table: Table, below: bytes) -> _Rows:
-    cursor = view.cursor(table)
-    if cursor.prev() if cursor.set_range(below) else cursor.last():
-        yield from cursor.iterprev()
+    return rows_beyond(view.cursor(table), below, backwards=True)

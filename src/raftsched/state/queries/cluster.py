@@ -1,15 +1,16 @@
 """Reads cluster-wide facts for status and metrics: row counts, the earliest due time, queues and workers."""
 
 from dataclasses import dataclass
-from itertools import islice
 
 from raftsched.state.queries.ejections import ejected_workers
 from raftsched.store import keys, rows
+from raftsched.store.cursors import first_keys, keys_with_prefix
 from raftsched.store.due import reading
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
 from raftsched.store.executions.table import count_removed
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import access_pb2, cluster_pb2
 
@@ -79,28 +80,15 @@ def queue_names(view: View, limit: int) -> list[str]:
 
     A name that is no longer referred to is still returned until the sweep has removed it.
     """
-    prefix = bytes((keys.QUEUE,))
-    names: list[str] = []
-    cursor = view.cursor(view.tables.interned)
-    if cursor.set_range(prefix):
-        for key in islice(cursor.iternext(values=False), limit):
-            if not key.startswith(prefix):
-                break
-            names.append(key[keys.AFTER_KIND].decode())
-    return names
+    found = first_keys(view.cursor(view.tables.interned), bytes((keys.QUEUE,)), limit)
+    return [key[keys.AFTER_KIND].decode() for key in found]
 
 
 def list_workers(view: View) -> list[WorkerRecord]:
     """Returns the open sessions in order of id. They are found by their expiry rows, so closed ones are never read."""
-    sessions: list[int] = []
-    cursor = view.cursor(view.tables.deadlines)
-    prefix = bytes((keys.SESSION_EXPIRY,))
-    if cursor.set_range(prefix):
-        for key in cursor.iternext(values=False):
-            if not key.startswith(prefix):
-                break
-            sessions.append(keys.unpack_deadline(key)[2])
-    return [worker for session in sorted(set(sessions)) if (worker := get_worker(view, session)) is not None]
+    expiries = keys_with_prefix(view.cursor(view.tables.deadlines), bytes((keys.SESSION_EXPIRY,)))
+    sessions = {keys.unpack_deadline(key)[2] for key in expiries}
+    return [worker for session in sorted(sessions) if (worker := get_worker(view, session)) is not None]
 
 
 def get_worker(view: View, session: int) -> WorkerRecord | None:
@@ -113,12 +101,5 @@ def get_worker(view: View, session: int) -> WorkerRecord | None:
 
 
 def _leased(view: View, session: int) -> int:
-    prefix = keys.pack_id(session)
-    leased = 0
-    cursor = view.cursor(view.tables.leases)
-    if cursor.set_range(prefix):
-        for key, value in cursor.iternext():
-            if not key.startswith(prefix):
-                break
-            leased += len(rows.LeaseRow.unpack(value).executions) // keys.ID_BYTES
-    return leased
+    leases = with_prefix(view, view.tables.leases, keys.pack_id(session))
+    return sum(len(rows.LeaseRow.unpack(value).executions) // keys.ID_BYTES for _, value in leases)

@@ -16,6 +16,7 @@ from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.queries.search.progress import take
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.due import ranges, reading
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
@@ -59,12 +60,8 @@ def list_queues(
 
 
 def _interned(view: View, start: str) -> Iterator[str]:
-    cursor = view.cursor(view.tables.interned)
-    if cursor.set_range(keys.interned(keys.QUEUE, start)[: keys.MAX_KEY_BYTES]):
-        for key in cursor.iternext(values=False):
-            if key[keys.KIND] != keys.QUEUE:
-                return
-            yield key[keys.AFTER_KIND].decode()
+    cursor, first = view.cursor(view.tables.interned), keys.interned(keys.QUEUE, start)[: keys.MAX_KEY_BYTES]
+    return (key[keys.AFTER_KIND].decode() for key in keys_with_prefix(cursor, bytes((keys.QUEUE,)), first))
 
 
 def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:

@@ -13,6 +13,7 @@ from raftsched.model.limits import MINUTE_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
@@ -132,10 +133,7 @@ class ResultReaders:
 
     def _downstreams(self, packed_job: bytes, first: bytes) -> Iterator[bytes]:
         cursor = self._context.writer.cursor(self._context.tables.edges)
-        for edge in cursor.iternext(values=False) if cursor.set_range(keys.edge(packed_job, first)) else ():
-            if not edge.startswith(packed_job):
-                return
-            yield edge[keys.ID_BYTES :]
+        return (edge[keys.ID_BYTES :] for edge in keys_with_prefix(cursor, packed_job, keys.edge(packed_job, first)))
 
     def _why_open(self, run: _Run) -> Obstacle | None:
         """Returns None unless the run is *open*, which means that it may still make an attempt.

@@ -14,8 +14,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 
-import lmdb
-
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
@@ -31,6 +29,7 @@ from raftsched.state.rules.dependencies import (
 from raftsched.state.rules.dependencies.lasting_failures import outcome_of_cancelled
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import first_keys
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import is_any_retiring, workflow_size
 from raftsched.store.jobs.dependency_rows import (
@@ -311,7 +310,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     packed_job = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
     value = writer.get(tables.waits, packed_job)
-    gone = _with_prefix(context, tables.waits, packed_job, limit + 2)
+    gone = first_keys(writer.cursor(tables.waits), packed_job, limit + 2)
     if value is not None and len(gone) > 1:
         # The job's Wait row, which lists its upstreams, is deleted last. It is needed to find the edges from those
         # upstreams.
@@ -326,7 +325,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
                 writer.delete(tables.edges, keys.edges_of(upstream))
         writer.delete(tables.waits, packed_job)
         return len(upstreams)
-    gone = _with_prefix(context, tables.edges, packed_job, max(limit, 1))
+    gone = first_keys(writer.cursor(tables.edges), packed_job, max(limit, 1))
     if gone:
         writer.delete_many(tables.edges, gone)
         expiry.check_upstream_failed(context, [edge[keys.ID_BYTES :] for edge in gone])
@@ -341,19 +340,8 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
 
 def _forget_workflow(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Deletes up to `limit` step names of a workflow whose jobs are all deleted, and returns their number."""
-    gone = _with_prefix(context, context.tables.workflows, keys.pack_id(work.job), max(limit, 1))
+    gone = first_keys(context.writer.cursor(context.tables.workflows), keys.pack_id(work.job), max(limit, 1))
     context.writer.delete_many(context.tables.workflows, gone)
     if len(gone) < max(limit, 1):
         context.graph.done(key)
     return len(gone)
-
-
-def _with_prefix(context: ApplyContext, table: lmdb._Database, prefix: bytes, limit: int) -> list[bytes]:
-    found: list[bytes] = []
-    cursor = context.writer.cursor(table)
-    if cursor.set_range(prefix):
-        for key in cursor.iternext(values=False):
-            if len(found) == limit or not key.startswith(prefix):
-                break
-            found.append(key)
-    return found

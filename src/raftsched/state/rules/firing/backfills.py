@@ -5,10 +5,12 @@ backfill's id throughout.
 """
 
 from dataclasses import replace
+from itertools import islice
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import id_columns, keys
+from raftsched.store.cursors import first_keys
 from raftsched.store.jobs.backfill_rows import (
     BackfillRow,
     backfill_key,
@@ -18,6 +20,7 @@ from raftsched.store.jobs.backfill_rows import (
     ticks_key,
     ticks_of,
 )
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import backfill_pb2
 
 _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
@@ -28,7 +31,7 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     """Ends a running backfill in `state`, and drops its unfired ticks. Executions that it has fired continue."""
     if row.state != _RUNNING:
         return
-    left = chunks(context, number, keys.MAX_ID)
+    left = chunks(context, number)
     if left:
         context.writer.delete_adjacent(context.tables.backfills, [key for key, _ in left])
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
@@ -46,13 +49,7 @@ def cancel_running(context: ApplyContext, packed_job: bytes) -> None:
 def forget_some(context: ApplyContext, packed_job: bytes, limit: int) -> int:
     """Deletes up to `limit` backfills of a deleted job, and returns their number."""
     writer, table = context.writer, context.tables.backfills
-    cursor = writer.cursor(table)
-    found: list[bytes] = []
-    if cursor.set_range(of_job(packed_job)):
-        for key in cursor.iternext(values=False):
-            if not key.startswith(of_job(packed_job)[: -keys.ID_BYTES]) or len(found) == limit:
-                break
-            found.append(key)
+    found = first_keys(writer.cursor(table), of_job(packed_job)[: -keys.ID_BYTES], limit)
     for key in found:
         number = id_of(key)
         (value,) = writer.get_all(table, [backfill_key(number)])
@@ -63,17 +60,9 @@ def forget_some(context: ApplyContext, packed_job: bytes, limit: int) -> int:
     return len(found)
 
 
-def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, bytes]]:
+def chunks(context: ApplyContext, number: int, limit: int | None = None) -> list[tuple[bytes, bytes]]:
     """Returns up to `limit` chunks of the backfill's unfired ticks as (key, column of times), oldest first."""
-    prefix = ticks_of(number)
-    found: list[tuple[bytes, bytes]] = []
-    cursor = context.writer.cursor(context.tables.backfills)
-    if cursor.set_range(prefix):
-        for key, value in cursor.iternext():
-            if not key.startswith(prefix) or len(found) == limit:
-                break
-            found.append((key, value))
-    return found
+    return [*islice(with_prefix(context.writer, context.tables.backfills, ticks_of(number)), limit)]
 
 
 def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
@@ -106,7 +95,7 @@ def exclude_ticks_until(context: ApplyContext, number: int, until_ms: int) -> in
     """Removes all ticks up to and including `until_ms` from the backfill, and returns their number."""
     writer, table = context.writer, context.tables.backfills
     gone = 0
-    for key, column in chunks(context, number, keys.MAX_ID):
+    for key, column in chunks(context, number):
         ticks_ms = id_columns.unpack_ids(column)
         if ticks_ms[0] > until_ms:
             break
