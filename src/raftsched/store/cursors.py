@@ -41,11 +41,9 @@ def first_keys(cursor: lmdb.Cursor[bytes], prefix: bytes, limit: int | None = No
     return [*islice(keys_with_prefix(cursor, prefix), limit)]
 
 
-def heads_with_prefix(
-    cursor: lmdb.Cursor[bytes], prefix: bytes, head_bytes: int, start: bytes = b""
-) -> Iterator[tuple[bytes, bytes]]:
+def heads_with_prefix(cursor: lmdb.Cursor[bytes], prefix: bytes, head_bytes: int) -> Iterator[tuple[bytes, bytes]]:
     """Like `keys_with_prefix`, with the first `head_bytes` of each value."""
-    return ((key, large_values.of(cursor).part(0, head_bytes)) for key in keys_with_prefix(cursor, prefix, start))
+    return ((key, large_values.of(cursor).part(0, head_bytes)) for key in keys_with_prefix(cursor, prefix))
 
 
 def end_keys(cursor: lmdb.Cursor[bytes], prefix: bytes) -> list[bytes]:

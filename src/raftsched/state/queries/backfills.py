@@ -36,7 +36,7 @@ def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit
     scans = [_newest_first(view, job, keys.MAX_ID if before is None else before) for job in jobs]
     found = list(islice(heapq.merge(*scans, key=lambda one: -one.id), limit + 1))
     items = found[:limit]
-    return Page(items, items[-1].id if len(found) > limit else None, len(items), 0)
+    return Page(items, items[-1].id if len(found) > limit else None, len(items))
 
 
 def _newest_first(view: View, job: int, before: int) -> Iterator[BackfillRecord]:

@@ -46,7 +46,7 @@ def list_calendars(view: View, namespace: str, *, after: str, limit: int) -> Pag
             if not key.startswith(prefix):
                 break
             if len(items) == limit or (items and size_bytes + len(value) > PAGE_MAX_BYTES):
-                return Page(items, items[-1].message.name, len(items), size_bytes)
+                return Page(items, items[-1].message.name, len(items))
             items.append(calendar_record(value))
             size_bytes += len(value)
-    return Page(items, None, len(items), size_bytes)
+    return Page(items, None, len(items))

@@ -122,20 +122,18 @@ def get_result(view: View, execution: int) -> tuple[bytes, int]:
 def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> Page[SkippedRecord, int]:
     """Returns a page of the job's skipped ranges that begin after `after_ms` (None for all), oldest first."""
     items: list[SkippedRecord] = []
-    size_bytes = 0
     start_ms = 0 if after_ms is None else after_ms + 1
     cursor = view.cursor(view.tables.skipped)
     if start_ms > keys.MAX_ID or not cursor.set_range(keys.skipped(job, start_ms)):
-        return Page(items, None, 0, 0)
+        return Page(items, None, 0)
     for key, value in cursor.iternext():
         owner, scheduled_for_ms = keys.unpack_pair(key)
         if owner != job:
             break
         if len(items) == limit:
-            return Page(items, items[-1].scheduled_for_ms, len(items), size_bytes)
+            return Page(items, items[-1].scheduled_for_ms, len(items))
         items.append(SkippedRecord(scheduled_for_ms, rows.SkippedRow.unpack(value)))
-        size_bytes += len(value)
-    return Page(items, None, len(items), size_bytes)
+    return Page(items, None, len(items))
 
 
 def execution_record(view: View, execution: int, execution_row: bytes, workers: dict[int, str]) -> ExecutionRecord:

@@ -68,14 +68,12 @@ def list_limits(
     The page's `next` is a scope and the interned id of a name. `limit_name` converts that id back.
     """
     items: list[LimitRecord] = []
-    size_bytes = 0
     for key, value in _following(view, after):
         if len(items) == limit:
             last = items[-1]
-            return Page(items, (last.scope, last.row.id), len(items), size_bytes)
+            return Page(items, (last.scope, last.row.id), len(items))
         items.append(_record(key, value, leased))
-        size_bytes += len(key) + len(value)
-    return Page(items, None, len(items), size_bytes)
+    return Page(items, None, len(items))
 
 
 def limit_name(view: View, scope: int, number: int) -> str | None:

@@ -16,10 +16,9 @@ class Page(Generic[Item, Position]):
     """One page of a list.
 
     `next` is the position of the next page, or None at the end. `examined` is the number of rows read or, for a search,
-    its cost. `size_bytes` is the approximate size of the items.
+    its cost.
     """
 
     items: list[Item]
     next: Position | None
     examined: int
-    size_bytes: int

@@ -50,13 +50,13 @@ def list_queues(
     examined = 0
     for name, _ in groupby(takewhile(lambda name: name.startswith(prefix), merged)):
         if len(items) == limit or examined == MAX_EXAMINED:
-            return Page(items, after, examined, 0)
+            return Page(items, after, examined)
         stats = figures.stats(name)
         if not busy or stats.ready or stats.running or stats.pause:
             items.append(stats)
         after = name
         examined += 1
-    return Page(items, None, examined, 0)
+    return Page(items, None, examined)
 
 
 def _interned(view: View, start: str) -> Iterator[str]:

@@ -44,10 +44,10 @@ def list_nodes(
         job_bytes = job.size_bytes + len(job.small_payload) if job is not None else 0
         node_bytes = 200 + job_bytes + sum(map(len, depends_on))
         if len(items) == limit or (items and size_bytes + node_bytes > max_bytes):
-            return Page(items, position, len(items), size_bytes)
+            return Page(items, position, len(items))
         items.append(NodeRecord(node_name(view, workflow, position), job, depends_on))
         size_bytes += node_bytes
-    return Page(items, None, len(items), size_bytes)
+    return Page(items, None, len(items))
 
 
 def node_name(view: View, workflow: int, position: int) -> str:

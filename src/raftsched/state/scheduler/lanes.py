@@ -126,11 +126,6 @@ def oldest(entries: Entries) -> int:
     return int.from_bytes(entries[:_ID_BYTES])
 
 
-def contains(entries: Entries, execution: int) -> bool:
-    start = _offset(entries, execution)
-    return oldest(entries[start : start + ENTRY_BYTES]) == execution
-
-
 def split(entries: Entries, size_bytes: int) -> tuple[Entries, Entries]:
     """Returns the oldest entries, and the rest of the lane. A long lane is changed in place."""
     taken = entries[:size_bytes]
@@ -180,7 +175,7 @@ def _affected_range(entries: Entries, others: bytes, size: int) -> tuple[int, in
     return _offset(entries, oldest(others), size), _offset(entries, oldest(others[-size:]) + 1, size)
 
 
-def _offset(entries: Entries, execution: int, size: int = ENTRY_BYTES) -> int:
+def _offset(entries: Entries, execution: int, size: int) -> int:
     """Returns the offset of the first entry with this id or a higher one."""
     wanted = execution.to_bytes(_ID_BYTES)
     if wanted <= entries:

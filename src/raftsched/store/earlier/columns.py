@@ -104,12 +104,6 @@ class Segment:
         """Splits the executions into groups with one lease each. A segment is such a group already."""
         return [self]
 
-    def never_leased(self) -> "list[Segment]":
-        return [] if any(self.state[TOKEN]) else [self]
-
-    def fired_times_ms(self) -> Sequence[int]:
-        return (self.fired_ms,) * self.count
-
     def failure_counts(self) -> Sequence[int]:
         return (self.failures,) * self.count
 

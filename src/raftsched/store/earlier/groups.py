@@ -8,7 +8,6 @@ each rule is written once, and runs once for each group instead of once for each
 import struct
 from array import array
 from collections.abc import Iterable, Sequence
-from itertools import compress
 from operator import itemgetter
 
 from raftsched.store import id_columns, keys, rows
@@ -28,14 +27,13 @@ _head = itemgetter(slice(rows.EXECUTION_SCHEDULED_FOR.start, rows.EXECUTION_PROF
 _fired = itemgetter(rows.EXECUTION_FIRED_MS)
 _failures = itemgetter(rows.EXECUTION_FAILURES)
 _lease = itemgetter(slice(rows.EXECUTION_LEASE.start, rows.EXECUTION_LEASED_MS.stop))
-_token = itemgetter(rows.EXECUTION_TOKEN)
 _leased = itemgetter(rows.EXECUTION_LEASED_MS)
 _times = itemgetter(slice(rows.EXECUTION_STARTED_MS.start, rows.EXECUTION_ENDED_MS.stop))
 _BEFORE_ATTEMPT, _BEFORE_STATUS = slice(rows.EXECUTION_ATTEMPT.start), slice(rows.EXECUTION_STATUS)
 _EXTRA = slice(rows.EXECUTION_BYTES, None)
 _BEFORE_FAILURES, _AFTER_CHANGED = slice(rows.EXECUTION_FAILURES.start), slice(rows.EXECUTION_CHANGED_MS.stop, None)
 _LOST_TO_LEASED = slice(rows.EXECUTION_LOST_LEASES.start, rows.EXECUTION_STATUS)
-_NO_TOKEN = _NO_TIME = bytes(keys.ID_BYTES)
+_NO_TIME = bytes(keys.ID_BYTES)
 # The adjacent fields `failures` and `suspicion`.
 _FAILURES = struct.Struct(">HB")
 _ATTEMPT = struct.Struct(">H")
@@ -102,9 +100,6 @@ class RowGroup:
     def times(self) -> bytes:
         return b"".join(map(_times, self._rows))
 
-    def fired_times_ms(self) -> Sequence[int]:
-        return id_columns.unpack_ids(b"".join(map(_fired, self._rows)))
-
     def failure_counts(self) -> Sequence[int]:
         return struct.unpack(f">{self.count}H", b"".join(map(_failures, self._rows)))
 
@@ -120,10 +115,6 @@ class RowGroup:
 
     def by_lease(self) -> "list[RowGroup]":
         return [self.some(places) for places in places_by(list(map(_lease, self._rows))).values()]
-
-    def never_leased(self) -> "list[RowGroup]":
-        places = list(compress(range(self.count), map(_NO_TOKEN.__eq__, map(_token, self._rows))))
-        return [self.some(places)] if places else []
 
     def some(self, places: Sequence[int]) -> "RowGroup":
         """Returns the executions at these ascending positions, counted from 0."""

@@ -38,4 +38,4 @@ def take(scan: Iterable[Progress[Position]], *, limit: int, max_cost: int) -> Pa
         cost += progress.cost
         if progress.found is not None:
             items.append(progress.found)
-    return Page(items, following, cost, sum(len(row) for _, row in items))
+    return Page(items, following, cost)
