@@ -5,6 +5,7 @@ installed without that package checks a zone against the system's.
 """
 
 import re
+from bisect import bisect_left
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from difflib import get_close_matches
@@ -172,10 +173,4 @@ def _offset_s(tz: ZoneInfo, time_s: int) -> int:
 
 def _first_change_s(tz: ZoneInfo, known_s: int, changed_s: int, offset_s: int) -> int:
     """Returns the first second in (known_s, changed_s] whose offset is not offset_s."""
-    while changed_s - known_s > 1:
-        middle_s = (known_s + changed_s) // 2
-        if _offset_s(tz, middle_s) == offset_s:
-            known_s = middle_s
-        else:
-            changed_s = middle_s
-    return changed_s
+    return known_s + bisect_left(range(known_s, changed_s), True, key=lambda time_s: _offset_s(tz, time_s) != offset_s)
