@@ -19,8 +19,8 @@ from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.columns import segment
 from raftsched.store.earlier.groups import Group, RowGroup
+from raftsched.store.earlier.id_runs import column_of
 from raftsched.store.id_columns import picked
-from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)
 # Builds a group of new executions from the first id, the column of job ids, each execution's head (the leading fields

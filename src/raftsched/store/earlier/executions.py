@@ -22,12 +22,13 @@ from raftsched.store.cursors import seek_back
 from raftsched.store.earlier import columns, groups
 from raftsched.store.earlier.columns import CHUNK_BITS, Segment
 from raftsched.store.earlier.groups import Group, RowGroup
+from raftsched.store.earlier.id_runs import adjoining, stretches
 from raftsched.store.earlier.index_buffer import GroupIndexBuffer
 from raftsched.store.environment import Reads
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.files import large_values
-from raftsched.store.id_ranges import adjoining, ranges_in, stretches
+from raftsched.store.id_ranges import ranges_in
 from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
 
