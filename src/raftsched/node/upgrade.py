@@ -82,7 +82,7 @@ class Upgrade:
             return None
         new_levels = [next_level]
         # Level 2 did not record which workflows are paused. At level 3 a migration guesses that from their steps'
-        # states, but at level 4 it also checks the audit trail (state/commands/pause_migration.py). The migration runs
+        # states, but at level 4 it also checks the audit trail (state/earlier/pause_migration.py). The migration runs
         # at the end of an entry, so a cluster that can reach both levels does so in one entry.
         if next_level == levels.PAUSES_OF_IDLE_JOBS and common >= levels.AUDITED_PAUSE_MIGRATION:
             new_levels.append(levels.AUDITED_PAUSE_MIGRATION)

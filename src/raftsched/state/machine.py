@@ -38,7 +38,6 @@ from raftsched.state.commands import (
     dead_letters,
     deadlines,
     family_work,
-    pause_migration,
     sweep,
     workflow_operations,
 )
@@ -47,6 +46,7 @@ from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
 from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier import pause_migration
 from raftsched.state.earlier.commands import commands_at
 from raftsched.state.earlier.scheduler.migration import earlier_lanes
 from raftsched.state.memory.access import AccessState

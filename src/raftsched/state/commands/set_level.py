@@ -9,15 +9,15 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import SizeBudget
-from raftsched.state.commands import cancelled_backlog, pause_migration, restamp, sweep, verify
+from raftsched.state.commands import cancelled_backlog, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
-from raftsched.state.earlier import retirements
+from raftsched.state.earlier import indexing, pause_migration, retirements
 from raftsched.state.earlier.paces import migration as pace_migration
 from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
 from raftsched.state.rules import search_texts
 from raftsched.state.rules.children import journal
-from raftsched.state.rules.executions import indexing, namespace_lanes
+from raftsched.state.rules.executions import namespace_lanes
 from raftsched.state.rules.job_keys import outdating
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.retention import compaction, reindexing

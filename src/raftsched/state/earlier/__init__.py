@@ -3,7 +3,7 @@
 During a rolling upgrade, this code must make exactly the same writes as the old releases. The golden logs in
 `tests/released/`, which were recorded with those releases, check that. There are three ways in:
 
-* `machine.py` gets each level's commands from `commands`.
+* `machine.py` gets each level's commands from `commands`, and one kind of queued work from `pause_migration`.
 * `context.py` gets each level's classes from `components`, and its ready queues from `scheduler/migration.py`.
 * `commands/set_level.py` starts and advances the migrations.
 
