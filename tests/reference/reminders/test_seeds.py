@@ -38,5 +38,5 @@ def test_the_runs_follow_the_rows_for_further_seeds(seed: int) -> None:
     ],
 )
 def test_a_rule_that_is_switched_off_is_detected(module: object, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, name, lambda *_: False)
+    monkeypatch.setattr(module, name, lambda *_, **__: False)
     assert any(trial.run(seed).fault for seed in [*SEEDS, *range(1, 41)])
