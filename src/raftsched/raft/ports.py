@@ -60,6 +60,10 @@ class StateMachine(Protocol):
     # The number of changes of executions that were stored in batches since then. A batch takes only a few rows.
     dirty_executions: int
 
+    @property
+    def migrated_bytes(self) -> int:
+        """The bytes that migrations have rewritten since the last `commit`."""
+
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
         """Applies a serialized internal.v1.Entry, or b"" for a no-op. Any error that it raises is fatal."""
         ...

@@ -25,6 +25,9 @@ BUSY_OPS, BUSY_EXECUTIONS, BUSY_INTERVALS = 10_000, 500, 4
 # On a slow machine or disk, that lag is instead this many times as long as the last commit, up to MOST_INTERVALS.
 # Without a reader, the commit comes after MOST_INTERVALS.
 DELAY_PER_COMMIT, MOST_INTERVALS = 30, 10
+# LMDB reuses the pages of a rewritten row only a few commits later. A migration's transactions must therefore stay
+# small, or the file grows by several seconds' worth of migrated data, for which the disk's reserve does not allow.
+MOST_MIGRATED_BYTES = 4 << 20
 
 
 class StateCommits:
@@ -88,7 +91,8 @@ class StateCommits:
         if self._dirty_since_s == math.inf:
             self._is_requested = False
             return
-        if self.due_s(is_idle=is_idle) > now_s and self._machine.dirty_ops < self._max_ops:
+        is_large = self._machine.dirty_ops >= self._max_ops or self._machine.migrated_bytes >= MOST_MIGRATED_BYTES
+        if self.due_s(is_idle=is_idle) > now_s and not is_large:
             return
         began_s = self._clock.monotonic()
         self._machine.commit()

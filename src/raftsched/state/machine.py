@@ -339,6 +339,11 @@ class Machine:
             raise ImpossibleState(f"{subject} has an unreadable row in {self._store.path}: {error!r}") from error
         return result
 
+    @property
+    def migrated_bytes(self) -> int:
+        """The bytes that migrations have rewritten since the last commit."""
+        return self._context.writer.migrated_bytes
+
     def commit(self) -> None:
         """Writes everything applied since the last commit to disk, with its index and digest, in one transaction.
 
@@ -352,7 +357,7 @@ class Machine:
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in a commit") from error
         self.committed_index = self.applied_index
-        self.dirty_ops = self.dirty_executions = 0
+        self.dirty_ops = self.dirty_executions = context.writer.migrated_bytes = 0
         context.catalog.trim()
 
     def install_snapshot(self, path: Path) -> None:

@@ -72,6 +72,8 @@ class Writer:
         # The bytes of large values that the current log entry has read; the machine resets it. Rules add to it
         # themselves, because a read may count only if every replica makes it, whatever its caches contain.
         self.read_bytes = 0
+        # The bytes of old values that migrations have rewritten since the last commit; the machine resets it.
+        self.migrated_bytes = 0
         # Whether `read_bytes` counts towards budgets. The machine sets it from the level.
         self.counts_reads = False
         # Likewise, whether the pointer log gets even the entries that a checkpoint takes at once (pointers.py).

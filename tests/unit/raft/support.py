@@ -112,7 +112,7 @@ class ChainMachine:
         self.path = path
         self.commands: list[bytes] = []
         self.history: list[tuple[int, int, bytes]] = []
-        self.dirty_ops = self.dirty_executions = 0
+        self.dirty_ops = self.dirty_executions = self.migrated_bytes = 0
         self.fail_at: int | None = None
         # Called in the middle of each entry, while `is_applying` is set.
         self.while_applying: Callable[[], None] = lambda: None
@@ -174,7 +174,7 @@ class ChainMachine:
             shutil.copyfile(self.path, self.path.with_suffix(".before"))
         self._write(self._dump())
         self.committed_index = self.applied_index
-        self.dirty_ops = self.dirty_executions = 0
+        self.dirty_ops = self.dirty_executions = self.migrated_bytes = 0
 
     def _write(self, text: str) -> None:
         new = self.path.with_suffix(".new")
@@ -205,7 +205,7 @@ class ChainMachine:
         self._write(path.read_text())
         self._load()
         self.history.clear()
-        self.dirty_ops = self.dirty_executions = 0
+        self.dirty_ops = self.dirty_executions = self.migrated_bytes = 0
 
 
 class MemoryTransport(PeerTransport):

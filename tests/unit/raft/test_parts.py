@@ -11,7 +11,7 @@ from raftsched.raft.command_queue import CommandQueue
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.progress import Mode, Progress
 from raftsched.raft.reads import ReadBarriers
-from raftsched.raft.state_commits import BUSY_EXECUTIONS, BUSY_OPS, StateCommits
+from raftsched.raft.state_commits import BUSY_EXECUTIONS, BUSY_OPS, MOST_MIGRATED_BYTES, StateCommits
 from tests.unit.raft.support import ChainMachine, SimClock
 from tests.waiting import DEADLINE_S
 
@@ -123,6 +123,10 @@ def test_state_is_committed_after_ten_intervals_or_when_a_reader_waits_and_nothi
     machine.dirty_ops = 200_000
     commits.poll(3.1, is_idle=False)
     assert machine.committed_index == 4, "it is much by now"
+    apply(3.2)
+    machine.migrated_bytes = MOST_MIGRATED_BYTES
+    commits.poll(3.2, is_idle=False)
+    assert machine.committed_index == 5, "a migration needs its old pages back"
 
 
 @pytest.mark.parametrize(("entries", "stale_s"), [(1, 1.2), (2, 1.35), (6, 1.8)])

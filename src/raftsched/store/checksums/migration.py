@@ -35,6 +35,7 @@ def advance(writer: Writer, limit: int) -> None:
     for table, rows in taken.items():
         _reserve_pages(writer, table, rows)
         writer.put_each(table, *zip(*rows, strict=True))
+        writer.migrated_bytes += sum(len(value) for _, value in rows)
 
 
 def _reserve_pages(writer: Writer, table: Table, rows: Sequence[Row]) -> None:

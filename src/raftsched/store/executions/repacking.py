@@ -80,6 +80,7 @@ class Repacker:
             self.visited, block = number, self._blocks.get(number)
             limit -= _VISIT_COST + len(block.value) // BYTES_PER_RECORD
             if number <= self._last_of_level_4 and _contains_large_values(block):
+                self._writer.migrated_bytes += len(block.value)
                 limit -= self._blocks.rewrite(number)
                 block = self._blocks.get(number)
             if block.count < FEWEST_EXECUTIONS:
