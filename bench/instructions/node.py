@@ -102,6 +102,8 @@ class _Core(Core):
             lease_ended=hub.lease_ended, session_ended=hub.session_ended, health_changed=lambda: None
         )
         super().__init__(config, cast("TcpPeers", transport), loop, cast("LoopCallbacks", callbacks))
+        # A core calls its own hub. That of 0.6.0 calls `callbacks` instead.
+        self.hub = hub
         self._next = loop.call_soon(self._run_once)
         environment = EngineEnvironment(
             clock=clock,

@@ -26,8 +26,6 @@ from raftsched.api.executions.worker_service import WorkerService, worker_settin
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
-from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
@@ -36,7 +34,6 @@ from raftsched.node.removal_note import RemovalNote
 from raftsched.node.status_warnings import warnings_of
 from raftsched.raft.peer_connection import split_address
 from raftsched.raft.tcp_peers import TcpPeers
-from raftsched.state.results import LeaseEnded
 from raftsched.store.environment import is_corruption, unusable
 from raftsched.v1 import cluster_pb2, worker_pb2, worker_pb2_grpc
 
@@ -67,7 +64,6 @@ class Node:
         self._core_gone = asyncio.Event()
         self._health_changed = asyncio.Event()
         self._failure: BaseException | None = None
-        self._hub = WorkerHub(lambda relayed: self._core.relay_cancel(relayed))
 
     async def run(self) -> None:
         """Runs the node, and returns after a clean stop. Otherwise raises the error that stopped the node."""
@@ -92,7 +88,7 @@ class Node:
         )
         self._core = Core(config, peers, loop, self, credentials.status)
         settings = worker_settings(config)
-        self._workers = WorkerService(self._core, self._hub, settings, raise_open_files_limit())
+        self._workers = WorkerService(self._core, self._core.hub, settings, raise_open_files_limit())
         await self._core.start()
         server = ApiServer(
             self._core,
@@ -107,7 +103,7 @@ class Node:
             wall_ms=self._core.wall_ms,
             alerts=config.alerts,
             auth=config.auth,
-            hub=self._hub,
+            hub=self._core.hub,
             sign_in=sign_in_of(
                 config.auth,
                 serves_http=listener is not None,
@@ -186,7 +182,7 @@ class Node:
         self._workers.drain()
         if not self._core.is_alone:
             await self._until(lambda: not self._core.is_leader, LEADERSHIP_TRANSFER_S)
-        await self._until(lambda: self._hub.stream_count == 0, self._config.drain_grace_s)
+        await self._until(lambda: self._core.hub.stream_count == 0, self._config.drain_grace_s)
         if http:
             http.drain()
         refusing = asyncio.create_task(server.drain(self._config.drain_grace_s))
@@ -209,20 +205,8 @@ class Node:
 
     # --- notifications from the core thread, delivered on the event loop
 
-    def lease_ended(self, ended: LeaseEnded) -> None:
-        self._hub.lease_ended(ended)
-
-    def session_ended(self, session: int, reason: str) -> None:
-        self._hub.session_ended(session, reason)
-
     def health_changed(self) -> None:
         self._health_changed.set()
-
-    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
-        self._hub.cancel_relayed(relayed)
-
-    async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def core_stopped(self, error: BaseException | None) -> None:
         self._failure = error

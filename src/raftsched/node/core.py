@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.pending import OnResult
 from raftsched.dispatch.rounds import Rounds
+from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (
@@ -76,17 +77,9 @@ class SystemClock:
 
 
 class LoopCallbacks(Protocol):
-    """The notifications and requests that `Core` sends to the API layer. All of them run on the event loop."""
-
-    def lease_ended(self, ended: LeaseEnded) -> None: ...
-
-    def session_ended(self, session: int, reason: str) -> None: ...
-
-    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None: ...
+    """The notifications that `Core` sends to its owner. They run on the event loop."""
 
     def health_changed(self) -> None: ...
-
-    async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None: ...
 
     def core_stopped(self, error: BaseException | None) -> None: ...
 
@@ -117,6 +110,8 @@ class Core:
         self._peers = peers
         self._loop = loop
         self._loop_callbacks = loop_callbacks
+        # The streams of this node's workers. Its methods run only on the event loop.
+        self.hub = WorkerHub(self.relay_cancel)
         # Functions for the core thread, from any thread. The queue is unbounded, because its producers are limited:
         # calls in flight, and unacknowledged messages of worker streams.
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
@@ -432,7 +427,7 @@ class Core:
 
         Returns True if the worker dropped the execution, False if the handler had started, and None on a timeout.
         """
-        return await self._loop_callbacks.ask_to_drop(session, execution, token, timeout_s)
+        return await self.hub.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
         """Sends a request to cancel a leased execution, or its worker's response, to all nodes through the log.
@@ -467,13 +462,13 @@ class Core:
         self._to_loop.append(call)
 
     def lease_ended(self, ended: LeaseEnded) -> None:
-        self.call_on_loop(partial(self._loop_callbacks.lease_ended, ended))
+        self.call_on_loop(partial(self.hub.lease_ended, ended))
 
     def session_ended(self, session: int) -> None:
-        self.call_on_loop(partial(self._loop_callbacks.session_ended, session, "the session is over"))
+        self.call_on_loop(partial(self.hub.session_ended, session, "the session is over"))
 
     def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
-        self.call_on_loop(partial(self._loop_callbacks.cancel_relayed, relayed))
+        self.call_on_loop(partial(self.hub.cancel_relayed, relayed))
 
     def _run(self) -> None:
         try:

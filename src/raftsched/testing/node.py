@@ -17,9 +17,7 @@ from typing import cast
 from raftsched.api.calls.local_handlers import LocalHandlers
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.server import Api
-from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerStream
-from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.config import NodeConfig
@@ -30,7 +28,6 @@ from raftsched.raft.background import InlineBackground
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerTransport
 from raftsched.raft.tcp_peers import TcpPeers
-from raftsched.state.results import LeaseEnded
 from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2, worker_pb2_grpc
@@ -173,15 +170,14 @@ class LocalNode:
         )
         self.loop = asyncio.get_running_loop()
         self._clock = _Clock(now_ms)
-        self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))
         self.core: _PolledCore = _PolledCore(config, self._clock, self)
         self._settings = worker_settings(config)
-        api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth, hub=self._hub)
+        api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth, hub=self.core.hub)
         api.guard.start()
         self.handlers = LocalHandlers(api.interceptor)
         for service in api.services:
             self.handlers.add(service.add_to)
-        workers = WorkerService(self.core, self._hub, self._settings)
+        workers = WorkerService(self.core, self.core.hub, self._settings)
         self.handlers.add(partial(worker_pb2_grpc.add_WorkerServiceServicer_to_server, workers))
         while self.core.health != cluster_pb2.NODE_HEALTH_SERVING:
             self.core.quiesce()
@@ -209,21 +205,9 @@ class LocalNode:
 
     def open_stream(self) -> WorkerStream:
         """Returns the node's side of a new worker stream."""
-        return WorkerStream(self.core, self._hub, self._settings)
+        return WorkerStream(self.core, self.core.hub, self._settings)
 
     # The core calls the methods below.
-
-    def lease_ended(self, ended: LeaseEnded) -> None:
-        self._hub.lease_ended(ended)
-
-    def session_ended(self, session: int, reason: str) -> None:
-        self._hub.session_ended(session, reason)
-
-    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
-        self._hub.cancel_relayed(relayed)
-
-    async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def health_changed(self) -> None:
         """Does nothing, because nothing monitors this node's health."""

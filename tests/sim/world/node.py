@@ -29,8 +29,7 @@ from raftsched.api.queues.service import QueueService
 from raftsched.api.schedules.backfill_service import BackfillService
 from raftsched.api.schedules.calendar_service import CalendarService
 from raftsched.api.workflows.service import WorkflowService
-from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
 from raftsched.model.levels import Release
 from raftsched.node.config import NodeConfig
@@ -38,7 +37,6 @@ from raftsched.node.environment import EngineEnvironment
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.raft.replica import Replica
-from raftsched.state.results import LeaseEnded
 from raftsched.v1 import job_pb2, worker_pb2
 from tests.sim.actors.batch_calls import change_key, create_in_bulk, goes_in_bulk
 from tests.sim.checks.message_watch import take_watched
@@ -227,14 +225,13 @@ class SimNode:
         self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
         self._children = ChildService(gate, self.core.wall_ms)
-        self._workers = WorkerService(self.core, self._hub, worker_settings(self._config))
+        self._workers = WorkerService(self.core, self.core.hub, worker_settings(self._config))
         self._peers.start()
         self.wake(0)
 
     def _create_process_parts(self) -> None:
         """Creates the event loop, transport, core and background workers that a new engine needs."""
         self.loop = SimLoop(self._timeline)
-        self._hub = WorkerHub(lambda relayed: core.relay_cancel(relayed))
         self._peers = SimPeers(
             self.number,
             self._others,
@@ -401,20 +398,8 @@ class SimNode:
 
     # --- LoopCallbacks ----------------------------------------------------------------------------------------------
 
-    def lease_ended(self, ended: LeaseEnded) -> None:
-        self._hub.lease_ended(ended)
-
     def health_changed(self) -> None:
         """Does nothing, since the simulation polls the health."""
-
-    def session_ended(self, session: int, reason: str) -> None:
-        self._hub.session_ended(session, reason)
-
-    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
-        self._hub.cancel_relayed(relayed)
-
-    async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def core_stopped(self, error: BaseException | None) -> None:
         """Does nothing, since `_stop_on_error` handles fatal errors."""

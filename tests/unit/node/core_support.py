@@ -2,12 +2,10 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core
 from raftsched.raft.tcp_peers import TcpPeers
-from raftsched.state.results import LeaseEnded
 
 
 class LoopCallbacks:
@@ -16,14 +14,7 @@ class LoopCallbacks:
     def __init__(self) -> None:
         self.stopped: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
 
-    def lease_ended(self, ended: LeaseEnded) -> None: ...
-
-    def session_ended(self, session: int, reason: str) -> None: ...
-
     def health_changed(self) -> None: ...
-
-    async def ask_to_drop(self, *_args: Any) -> bool | None:
-        return None
 
     def core_stopped(self, error: BaseException | None) -> None:
         self.stopped.set_result(error)
