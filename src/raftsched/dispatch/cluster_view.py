@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook, WorkerSlots
 from raftsched.model import levels
-from raftsched.v1.cluster_pb2 import NodePorts
+from raftsched.v1.cluster_pb2 import GetVerificationResponse, NodePorts
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,25 +68,6 @@ def link_faults(peers: Sequence[PeerView]) -> list[tuple[int, str]]:
         (max(one, other, key=ends.count), f"The link between node {one} and node {other} is down, or loses packets.")
         for one, other in links
     ]
-
-
-@dataclass(frozen=True, slots=True)
-class VerificationView:
-    """This node's latest verification: the check in which all nodes hash their data at one log index, and compare.
-
-    The fields are those of raftsched.v1.GetVerificationResponse. `same` and `other` are the nodes whose hash is known
-    to equal this node's, and to differ from it.
-    """
-
-    index: int
-    state: int
-    content_hash: str
-    state_rows: int
-    log_entries: int
-    duration_ms: int
-    problem: str
-    same: tuple[int, ...]
-    other: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,8 +139,9 @@ class ClusterView:
     full_disk: DiskView | None = None
     # The size budget, as this node or the latest leader has reported it.
     budget: BudgetStatus = field(default_factory=BudgetStatus, hash=False)
-    # None if no verification has run since the node started.
-    verification: VerificationView | None = None
+    # The latest check in which all nodes hash their data at one log index, and compare. None if no such check has run
+    # since the node started.
+    verification: GetVerificationResponse | None = field(default=None, hash=False)
     # One sentence for each risk on this node that is not serious enough for an alarm.
     warnings: tuple[str, ...] = ()
     # The members that must respond because this node, or a node whose vote it needs, started with an empty disk.

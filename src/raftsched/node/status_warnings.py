@@ -5,7 +5,6 @@ They describe risks which, unlike alarms, an operator may choose to accept.
 
 from collections.abc import Collection
 
-from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.node.config import NodeConfig
 from raftsched.node.http_settings import is_loopback
 from raftsched.raft.membership import Membership
@@ -15,7 +14,7 @@ from raftsched.v1 import cluster_pb2
 
 def warnings_of(
     config: NodeConfig,
-    verification: VerificationView | None = None,
+    verification: cluster_pb2.GetVerificationResponse | None = None,
     waits_for: Collection[int] = (),
     election_waits_for: Collection[int] = (),
     *,

@@ -14,7 +14,6 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
-from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeNotReady, StoreCorrupt
@@ -62,7 +61,7 @@ class _Check:
     index: int
     began_s: float
     cancelled: threading.Event = field(default_factory=threading.Event)
-    state: int = cluster_pb2.VERIFICATION_STATE_RUNNING
+    state: cluster_pb2.VerificationState = cluster_pb2.VERIFICATION_STATE_RUNNING
     result: _ScanResult | None = None
     duration_ms: int = 0
     problem: str = ""
@@ -145,12 +144,13 @@ class Verifications:
         """The corruption for which this node must stop serving, or "" if none was found."""
         return self._check.problem if self._check is not None and self._check.state in _CORRUPT else ""
 
-    def view(self) -> VerificationView | None:
+    def view(self) -> cluster_pb2.GetVerificationResponse | None:
         check = self._check
         if check is None:
             return None
         result = check.result or _ScanResult(b"", 0, 0)
-        return VerificationView(
+        return cluster_pb2.GetVerificationResponse(
+            node=self._node_id,
             index=check.index,
             state=check.state,
             content_hash=result.content_hash.hex(),

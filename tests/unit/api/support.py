@@ -17,7 +17,7 @@ from grpc_status import rpc_status
 
 from raftsched.api.ports import ResultReader
 from raftsched.api.server import ApiServer, Service
-from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
+from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
 from raftsched.dispatch.merging import as_create_many, merge
 from raftsched.dispatch.ports import Proposal
 from raftsched.internal.v1 import command_pb2, peer_pb2
@@ -52,7 +52,7 @@ class LocalCore:
         self.health: int = cluster_pb2.NODE_HEALTH_SERVING
         self.dead_letter_quota = 0
         self.full_disk: DiskView | None = None
-        self.verification: VerificationView | None = None
+        self.verification: cluster_pb2.GetVerificationResponse | None = None
         self.has_quorum = True
         self.takes_work = True
         # Whether the node has been without a quorum for a long time, and has applied everything that it knows to be

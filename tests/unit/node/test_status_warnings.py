@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.status_warnings import warnings_of
 from raftsched.v1 import cluster_pb2
@@ -38,5 +37,5 @@ def test_without_tls_the_risk_depends_on_whether_the_cluster_enforces_roles() ->
 
 
 def test_an_aborted_verification_causes_a_warning() -> None:
-    given_up = VerificationView(7, cluster_pb2.VERIFICATION_STATE_CANCELLED, "", 0, 0, 5, "no room", (), ())
+    given_up = cluster_pb2.GetVerificationResponse(state=cluster_pb2.VERIFICATION_STATE_CANCELLED, problem="no room")
     assert warnings_of(config("localhost"), given_up) == ("node 2 could not finish its last verification: no room",)

@@ -200,7 +200,7 @@ def test_peers_may_be_faster(node: Node) -> None:
     assert node.state == SAME
     view = node.verifications.view()
     assert view is not None
-    assert (view.same, view.other) == ((1, 2, 3), ())
+    assert (view.node, view.same, view.other) == (1, [1, 2, 3], [])
 
 
 def test_a_majority_with_another_hash_makes_this_node_corrupt(node: Node) -> None:

@@ -171,21 +171,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         self, _request: cluster_pb2.GetVerificationRequest, _context: RpcContext
     ) -> cluster_pb2.GetVerificationResponse:
         known = await self._core.status()
-        newest = known.verification
-        if newest is None:
-            return cluster_pb2.GetVerificationResponse(node=known.node_id)
-        return cluster_pb2.GetVerificationResponse(
-            node=known.node_id,
-            index=newest.index,
-            state=cast("cluster_pb2.VerificationState", newest.state),
-            content_hash=newest.content_hash,
-            state_rows=newest.state_rows,
-            log_entries=newest.log_entries,
-            duration_ms=newest.duration_ms,
-            problem=newest.problem,
-            same=newest.same,
-            other=newest.other,
-        )
+        return known.verification or cluster_pb2.GetVerificationResponse(node=known.node_id)
 
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         if request.without_quorum:

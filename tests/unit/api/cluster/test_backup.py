@@ -13,7 +13,6 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api.cluster import service as cluster_service
 from raftsched.api.cluster.backup import Backups
 from raftsched.client import Client
-from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.model.errors import DiskFull, StoreCorrupt, TooManyRequests
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import BackupHeader, read_backup
@@ -166,17 +165,7 @@ async def test_a_verification_begins_at_an_entry(api: Api) -> None:
 
 
 async def test_a_verification_in_progress_is_joined(api: Api) -> None:
-    running = VerificationView(
-        index=77,
-        state=cluster_pb2.VERIFICATION_STATE_RUNNING,
-        content_hash="",
-        state_rows=0,
-        log_entries=0,
-        duration_ms=0,
-        problem="",
-        same=(),
-        other=(),
-    )
+    running = cluster_pb2.GetVerificationResponse(node=1, index=77, state=cluster_pb2.VERIFICATION_STATE_RUNNING)
     api.core.verification = running
     before = api.core.submitted
     started = await api.cluster.StartVerification(cluster_pb2.StartVerificationRequest())
