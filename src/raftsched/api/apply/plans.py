@@ -7,8 +7,6 @@ resources. Pruning removes the resources that the application owns but no longer
 """
 
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from raftsched.api.apply.differences import difference
@@ -16,7 +14,7 @@ from raftsched.api.audit.actions import ensured_record
 from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import OwnedByOther, RaftschedError
+from raftsched.model.errors import OwnedByOther
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.state.rules.executions.unfinished import is_unstarted
@@ -250,16 +248,6 @@ class Plan:
         """Discards the planned change, and reports the resource as unchanged."""
         self.result.outcome, self.result.id, self.writes = apply_pb2.ENSURE_OUTCOME_UNCHANGED, self.declared.id, False
         self.result.ClearField("differences")
-
-
-@contextmanager
-def within(path: str, *, instead_of: str = "") -> Iterator[None]:
-    """Prefixes `path` to the field of an error that is raised in the block, after removing the prefix `instead_of`."""
-    try:
-        yield
-    except RaftschedError as error:
-        error.field = f"{path}.{error.field.removeprefix(instead_of).lstrip('.')}".strip(".")
-        raise
 
 
 def _owner_of_schedule(view: View, declared: command_pb2.Declaration) -> str:

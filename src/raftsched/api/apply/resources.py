@@ -13,8 +13,9 @@ from google.protobuf.message import Message
 
 from raftsched.api.apply import differences, stages
 from raftsched.api.apply.jobs import plan_job
-from raftsched.api.apply.plans import Plan, PlanContext, within
+from raftsched.api.apply.plans import Plan, PlanContext
 from raftsched.api.apply.workflows import plan_workflow
+from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
 from raftsched.api.queues.limit_service import put_command

@@ -12,9 +12,10 @@ from raftsched.api.apply import stages
 from raftsched.api.apply.comparison import recurs
 from raftsched.api.apply.earlier_workers import undoes_update
 from raftsched.api.apply.jobs import plan_job
-from raftsched.api.apply.plans import Plan, PlanContext, within
+from raftsched.api.apply.plans import Plan, PlanContext
 from raftsched.api.apply.resources import Resource, plan_prune
 from raftsched.api.apply.rollout import Rollout
+from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES

@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 from raftsched.api.apply import differences
 from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
 from raftsched.api.apply.jobs import reserves_name, rule_text
-from raftsched.api.apply.plans import Plan, PlanContext, Upstream, within
+from raftsched.api.apply.plans import Plan, PlanContext, Upstream
+from raftsched.api.calls.field_paths import within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound

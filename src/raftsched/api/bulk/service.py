@@ -10,13 +10,13 @@ import asyncio
 import copy
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
 from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
+from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
@@ -29,7 +29,7 @@ from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits, payload_text
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
-from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.errors import InvalidField
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
 from raftsched.state.queries.pages import Page
@@ -334,7 +334,7 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     side, other = _filter_field(action), action.WhichOneof("filter")
     if other not in (None, side):
         raise InvalidField(f"does not go with this kind, which filters `{side}`", field=f"action.{other}")
-    with _naming_fields_of(action):
+    with within(f"action.{_filter_field(action)}", instead_of="filter"):
         filters.check_job_filter(action.jobs)
         filters.check_execution_filter(action.executions)
         _check_states(action)
@@ -381,7 +381,7 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
     for field, _ in getattr(action, _filter_field(action)).ListFields():
         if level := _LEVEL_OF_FILTER.get(field.name):
             levels.require(level, level_of(view), field=f"action.{_filter_field(action)}.{field.name}")
-    with _naming_fields_of(action):
+    with within(f"action.{_filter_field(action)}", instead_of="filter"):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))
         else:
@@ -409,13 +409,3 @@ def _without(given: bulk_pb2.BulkAction, *fields: str) -> bulk_pb2.BulkAction:
 def _filter_field(action: bulk_pb2.BulkAction) -> str:
     """Returns the name of the filter field that this kind of action uses: "executions" or "jobs"."""
     return "executions" if action.kind in ON_EXECUTIONS else "jobs"
-
-
-@contextmanager
-def _naming_fields_of(action: bulk_pb2.BulkAction) -> Iterator[None]:
-    """Rewrites "filter" in an error's field path to "action.jobs" or "action.executions"."""
-    try:
-        yield
-    except RaftschedError as error:
-        error.field = error.field.replace("filter", f"action.{_filter_field(action)}", 1)
-        raise

@@ -5,9 +5,9 @@ The service validates each request, and computes the response on a thread. The f
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
+from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
@@ -113,14 +113,14 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     ) -> forecast_pb2.CompareSchedulesResponse:
         with self._core.store.read() as view:
             if request.HasField("old_job"):
-                with _renaming_field("old_job"):
+                with within("old_job", instead_of="job"):
                     old = preview_new(request.old_job, after_ms, count, calendar_finder(view))
-                with _renaming_field("new_job"):
+                with within("new_job", instead_of="job"):
                     new = preview_new(request.new_job, after_ms, count, calendar_finder(view))
             else:
                 job = requested_job(view, request)
                 old = preview_registered(view, job, after_ms, count)
-                with _renaming_field("new_job"):
+                with within("new_job", instead_of="job"):
                     new = preview_changed(view, job, request.new_job, after_ms, count)
             index = view.state().applied_index
         old_ms, new_ms = ([tick.ToMilliseconds() for tick in preview.ticks] for preview in (old, new))
@@ -132,16 +132,6 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
 
     def _now_ms(self) -> int:
         return max(self._wall_ms(), self._core.machine.now_ms)
-
-
-@contextmanager
-def _renaming_field(field: str) -> Iterator[None]:
-    """Rewrites the field path of an InvalidField from the block, so that it starts with `field` instead of "job"."""
-    try:
-        yield
-    except InvalidField as error:
-        error.field = field + error.field.removeprefix("job")
-        raise
 
 
 def _at_most(number: int, limit: int, field: str) -> int:

@@ -8,6 +8,7 @@ meantime.
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
+from raftsched.api.calls.field_paths import within
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
@@ -72,7 +73,9 @@ def update_command(
     `tick_ms` is the stored job's next tick. It is passed separately because a paused job's message has no
     `next_run_time`. Raises InvalidField, with a field path that starts with "job." or "update_mask".
     """
-    request = with_whole_fields(stored, _with_times(request, now_ms), tick_ms, now_ms)
+    with within("job"):
+        timed = job_pb2.UpdateJobRequest(job=with_times(request.job, now_ms), update_mask=request.update_mask)
+    request = with_whole_fields(stored, timed, tick_ms, now_ms)
     names = _checked_names(request)
     if "payload" in names and request.job.omitted_payload_bytes and not request.job.payload:
         raise InvalidField("was omitted from the response that this job is from; use GetJob", field="job.payload")
@@ -90,11 +93,8 @@ def update_command(
             wanted.ClearField(name)
     if "at_most_once_grace" not in names and not wanted.at_most_once:
         wanted.ClearField("at_most_once_grace")
-    try:
+    with within("job"):
         resolve_hashed(wanted)
-    except InvalidField as error:
-        error.field = f"job.{error.field}"
-        raise
     names_schedule = any(name in _SCHEDULES for name in names)
     # Giving a COMPLETED job a schedule restarts it, even if the schedule is the same as before.
     restarts = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED
@@ -107,7 +107,8 @@ def update_command(
         return None
     if not changes_schedule:
         if wanted.HasField("cron") and wanted.jitter_mode == AROUND and {"jitter", "jitter_mode"}.intersection(names):
-            _check_new_window(wanted, now_ms, find_calendar)
+            with within("job"):
+                check_new_window(wanted, wanted.namespace, now_ms, find_calendar)
         _set_placeholder_schedule(wanted, now_ms)
     changes_name, changes_payload = wanted.name != stored.name, wanted.payload != stored.payload
     if not changes_name:
@@ -143,22 +144,6 @@ def check_identity_kept(view: View, stored: job_pb2.Job, request: job_pb2.Update
         if is_changed and is_saved_by_name(view, keys.pack_id(stored.id), stored.namespace, stored.name):
             message = "cannot be changed in a task's named schedule; schedule another one, and cancel this job"
             raise InvalidField(message, field=f"job.{name}")
-
-
-def _with_times(request: job_pb2.UpdateJobRequest, now_ms: int) -> job_pb2.UpdateJobRequest:
-    try:
-        return job_pb2.UpdateJobRequest(job=with_times(request.job, now_ms), update_mask=request.update_mask)
-    except InvalidField as error:
-        error.field = f"job.{error.field}"
-        raise
-
-
-def _check_new_window(wanted: job_pb2.Job, now_ms: int, find_calendar: FindCalendar) -> None:
-    try:
-        check_new_window(wanted, wanted.namespace, now_ms, find_calendar)
-    except InvalidField as error:
-        error.field = f"job.{error.field}"
-        raise
 
 
 def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:

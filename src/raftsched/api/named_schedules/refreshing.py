@@ -9,6 +9,7 @@ from itertools import islice
 
 from google.protobuf.field_mask_pb2 import FieldMask
 
+from raftsched.api.calls.field_paths import within
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.messages import job_without_payload
 from raftsched.api.named_schedules.edits import TASK_VERSION_MAX_LENGTH, Edit, job_name, record_of
@@ -17,7 +18,7 @@ from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_QUEUE, job_settings, profile_bytes
 from raftsched.internal.v1.command_pb2 import Profile, ScheduleEdit, ScheduleRecord
 from raftsched.model import limits
-from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
 from raftsched.state.queries.jobs import get_profile, job_record
 from raftsched.state.queries.wait_reasons import WorkerGroupsOf
@@ -47,22 +48,16 @@ _USUALLY_SHARED = [
 
 def check_task(task: job_pb2.TaskSettings, namespace: str, field: str) -> Profile:
     """Returns the profile of a job with only the task's settings. Raises InvalidField."""
-    try:
+    with within(field):
         validate.check_text(task.version, TASK_VERSION_MAX_LENGTH, "version")
         if not task.version:
             raise InvalidField("empty; give a text that changes with the task's settings", field="version")
-    except InvalidField as error:
-        error.field = f"{field}.{error.field}"
-        raise
-    try:
+    with within(f"{field}.job"):
         job_name(task.job.handler, "any")
         if others := {one.name for one, _ in task.job.ListFields()} - TASK_SETTINGS - {"namespace", "handler"}:
             raise InvalidField("is not a setting that a task gives to its schedules", field=min(others))
         task.job.namespace = namespace
         return Profile.FromString(profile_bytes(job_settings(task.job, recurring=True)))
-    except RaftschedError as error:
-        error.field = f"{field}.job.{error.field}"
-        raise
 
 
 def plan_page(

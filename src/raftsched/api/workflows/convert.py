@@ -6,6 +6,7 @@ only they have schedules. `api/jobs/convert.py` converts each step's job.
 
 from collections.abc import Sequence
 
+from raftsched.api.calls.field_paths import within
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.dependencies import WaitsFor, check_count, checked_rule
 from raftsched.api.schedules.recurrence import no_calendar
@@ -146,10 +147,7 @@ def _share_hashed(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
     first, *others = sorted(roots, key=lambda number: nodes[number].name)
     if not others or not is_hashed_cron(nodes[first].job.cron):
         return
-    try:
+    with within(f"nodes[{first}].job"):
         resolve_hashed(nodes[first].job)
-    except InvalidField as error:
-        error.field = f"nodes[{first}].job.{error.field}"
-        raise
     for number in others:
         nodes[number].job.cron.CopyFrom(nodes[first].job.cron)
