@@ -12,8 +12,9 @@ from raftsched.api.broadcasts.forwarding import Forwarding
 from raftsched.api.broadcasts.reading import Page, cursor_for_now, read
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.core_gate import ENDS_STREAMS, RESPONSE_MARGIN_S, CoreGate
-from raftsched.inputs.validate import check_namespace, check_payload, check_request_id, check_text, duration_ms
+from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
+from raftsched.api.executions.long_polls import checked_wait_s
+from raftsched.inputs.validate import check_namespace, check_payload, check_request_id, check_text
 from raftsched.internal.v1.peer_pb2 import PeerMessage
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeDraining, TooManyRequests
@@ -30,7 +31,6 @@ from raftsched.v1.broadcast_pb2 import (
 MAX_MESSAGES = 1_000
 MAX_TOPICS = 100
 MAX_TOPIC_LENGTH = 200
-MAX_WAIT_MS = 25_000
 # The limits of one node.
 MAX_POLLS = 10_000
 MAX_AWAITED_TOPICS = 100_000
@@ -81,7 +81,7 @@ class BroadcastService(broadcast_pb2_grpc.BroadcastServiceServicer):
     ) -> ReceiveBroadcastsResponse:
         topics = _checked_topics(request)
         cursor = parse_cursor(request.cursor) if request.cursor else None
-        deadline_s = time.monotonic() + _checked_wait_s(request, context)
+        deadline_s = time.monotonic() + checked_wait_s(request.wait, "wait", context)
         await self._admit(context)
         if cursor is None:
             return self._response(Page((), cursor_for_now(self._buffer, _wall_ms()), missed=False))
@@ -196,9 +196,3 @@ def _checked_topics(request: ReceiveBroadcastsRequest) -> set[Topic]:
     if not 0 < len(request.topics) <= MAX_TOPICS:
         raise InvalidField(f"give 1–{MAX_TOPICS} topics", field="topics")
     return {_checked_topic(namespace, name, f"topics[{at}]") for at, name in enumerate(request.topics)}
-
-
-def _checked_wait_s(request: ReceiveBroadcastsRequest, context: RpcContext) -> float:
-    wait_s = duration_ms(request.wait, "wait", low_ms=0, high_ms=MAX_WAIT_MS) / 1000
-    left_s: float | None = context.time_remaining()
-    return wait_s if left_s is None else min(wait_s, left_s - RESPONSE_MARGIN_S)

@@ -146,9 +146,13 @@ class LongPolls(ABC, Generic[K]):
                 wait.wake((key,), index)
 
 
-def deadline_s_of(timeout: Duration, field: str, context: RpcContext) -> float:
-    """Returns the event loop's time until which a call may wait. Raises InvalidField."""
+def checked_wait_s(timeout: Duration, field: str, context: RpcContext) -> float:
+    """Returns how long a long poll may wait. Raises InvalidField."""
     timeout_s = duration_ms(timeout, field, low_ms=0, high_ms=MAX_TIMEOUT_MS) / 1000
     left_s: float | None = context.time_remaining()
-    wait_s = timeout_s if left_s is None else min(timeout_s, left_s - RESPONSE_MARGIN_S)
-    return asyncio.get_running_loop().time() + wait_s
+    return timeout_s if left_s is None else min(timeout_s, left_s - RESPONSE_MARGIN_S)
+
+
+def deadline_s_of(timeout: Duration, field: str, context: RpcContext) -> float:
+    """Returns the event loop's time until which a call may wait. Raises InvalidField."""
+    return checked_wait_s(timeout, field, context) + asyncio.get_running_loop().time()

@@ -10,11 +10,12 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.core_gate import ENDS_STREAMS, RESPONSE_MARGIN_S, CoreGate
+from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
+from raftsched.api.executions.long_polls import checked_wait_s
 from raftsched.api.output.relay import OutputRelay
 from raftsched.api.output.watches import POLL_S, Chunk, LiveAttempt, Watch, Watches
 from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.inputs.validate import check_id, duration_ms
+from raftsched.inputs.validate import check_id
 from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoQuorum
 from raftsched.model.limits import OUTPUT_CHUNK_MAX_BYTES, OUTPUT_OFFSET_LIMIT
@@ -24,7 +25,6 @@ from raftsched.store.executions import output_rows
 from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.execution_pb2 import GetOutputRequest, GetOutputResponse
 
-MAX_WAIT_MS = 25_000
 # How long a waiting viewer stays with a silent worker before it skips to the checkpoint, and with an ended attempt
 # whose last output is missing before it goes on to the next one.
 PATIENCE_S = 5.0
@@ -79,7 +79,8 @@ class OutputReader:
 
     async def serve(self, request: GetOutputRequest, context: RpcContext) -> GetOutputResponse:
         check_id(request.execution_id, "execution_id")
-        cursor, deadline_s = _checked_cursor(request.cursor), time.monotonic() + _checked_wait_s(request, context)
+        cursor = _checked_cursor(request.cursor)
+        deadline_s = time.monotonic() + checked_wait_s(request.wait, "wait", context)
         await self._gate.wait_readable(request.read, context)
         with self._watches.joined(request.execution_id) as watch:
             try:
@@ -225,9 +226,3 @@ def _checked_cursor(text: str) -> _Cursor:
     if (found := _CURSOR.fullmatch(text)) is None or int(found[2]) > OUTPUT_OFFSET_LIMIT:
         raise InvalidField("must be empty, or the cursor of an earlier response", field="cursor")
     return _Cursor(int(found[1]), int(found[2]), _Remark(int(found[3])))
-
-
-def _checked_wait_s(request: GetOutputRequest, context: RpcContext) -> float:
-    wait_s = duration_ms(request.wait, "wait", low_ms=0, high_ms=MAX_WAIT_MS) / 1000
-    left_s: float | None = context.time_remaining()
-    return wait_s if left_s is None else min(wait_s, left_s - RESPONSE_MARGIN_S)
