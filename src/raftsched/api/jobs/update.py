@@ -179,13 +179,7 @@ def _is_same_interval(stored: job_pb2.Job, wanted: job_pb2.Job) -> bool:
     """
     if stored.WhichOneof("schedule") != "interval" or wanted.WhichOneof("schedule") != "interval":
         return False
-    if wanted.interval.HasField("start"):
-        return False
-    before, after = job_pb2.Interval(), job_pb2.Interval()
-    before.CopyFrom(stored.interval)
-    after.CopyFrom(wanted.interval)
-    before.ClearField("start")
-    return before == after
+    return not wanted.interval.HasField("start") and stored.interval == wanted.interval
 
 
 def _settings_of(stored: job_pb2.Job) -> job_pb2.Job:
