@@ -52,12 +52,11 @@ class ClusterClock:
     compared the clock with those of the peers.
     """
 
-    def __init__(self, clock: Clock, *, members: int, bound_ms: int = BOUND_MS) -> None:
+    def __init__(self, clock: Clock, *, members: int) -> None:
         self._clock = clock
         # Not wrapped in a method, because it is called at each access to the store.
         self.monotonic = clock.monotonic
         self._members = members
-        self._bound_ms = bound_ms
         self._lock = threading.Lock()
         # The last time that this node believed, and the monotonic time at that moment.
         self._believed_ms = float(clock.wall_ms())
@@ -118,7 +117,7 @@ class ClusterClock:
     @property
     def is_confirmed(self) -> bool:
         """Whether the latest reports of a majority agree with this machine's clock."""
-        agreeing = 1 + sum(abs(offset_ms) <= self._bound_ms for offset_ms in self.peer_offsets_ms().values())
+        agreeing = 1 + sum(abs(offset_ms) <= BOUND_MS for offset_ms in self.peer_offsets_ms().values())
         return self.may_lead and agreeing > self._members // 2
 
     @property
@@ -148,9 +147,9 @@ class ClusterClock:
         low, high = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
         # While some nodes are down, the median of the known clocks may be wrong. It is then accepted only if a majority
         # of all voters agrees with it.
-        agreeing = sum(low - self._bound_ms <= one <= high + self._bound_ms for one in offsets)
+        agreeing = sum(low - BOUND_MS <= one <= high + BOUND_MS for one in offsets)
         is_decided = agreeing > self._members // 2 or len(offsets) >= self._members
-        if high - low <= self._bound_ms and is_decided:
+        if high - low <= BOUND_MS and is_decided:
             return round(low if abs(low) <= abs(high) else high)
         if not self._is_checked:
             return None
@@ -160,7 +159,7 @@ class ClusterClock:
         # The clocks give no clear median, so the one nearest to the expected time (the last believed time, advanced by
         # the monotonic clock) is used. If none is within the bound of it, for example when stale reports arrive after
         # this process was suspended, the expected time itself is used.
-        return round(nearest if abs(nearest - expected) <= self._bound_ms else expected)
+        return round(nearest if abs(nearest - expected) <= BOUND_MS else expected)
 
     def reported(self, peer: int, wall_ms: int) -> None:
         """Records a peer's wall clock, and decides again whether this machine's clock is trusted."""
@@ -177,14 +176,14 @@ class ClusterClock:
             self._log_undecided(now_s)
             return
         self._log_undecided_s = None
-        is_trusted = abs(offset_ms) <= self._bound_ms
+        is_trusted = abs(offset_ms) <= BOUND_MS
         if is_trusted != self._is_trusted:
             log: Callable[..., None] = logger.info if is_trusted else logger.error
             log(
                 "this machine's clock agrees with the other nodes' again"
                 if is_trusted
                 else "this machine's clock is off: using the other nodes' time, and not leading",
-                extra={"offset_ms": offset_ms, "bound_ms": self._bound_ms},
+                extra={"offset_ms": offset_ms, "bound_ms": BOUND_MS},
             )
         with self._lock:
             self._is_checked = True
@@ -209,7 +208,7 @@ class ClusterClock:
             logger.error(
                 "this node does not lead: the nodes' clocks differ, and no majority agrees on the time. "
                 "Correct them (check NTP on each machine), or start the nodes that are missing",
-                extra={"others_ahead_ms": ahead_ms, "bound_ms": self._bound_ms},
+                extra={"others_ahead_ms": ahead_ms, "bound_ms": BOUND_MS},
             )
 
     def peer_offsets_ms(self) -> dict[int, float]:
