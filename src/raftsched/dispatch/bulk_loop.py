@@ -9,10 +9,10 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NodeNotReady
-from raftsched.raft.ports import Background
+from raftsched.raft.ports import Background, Clock
 from raftsched.state.commands.bulk import SLICE_ITEMS
 from raftsched.state.machine import Machine
 from raftsched.state.queries.bulk_search import THREAD_COST, find_items, reads_payloads

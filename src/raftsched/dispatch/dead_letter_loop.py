@@ -6,8 +6,9 @@ the log first. Each command is one *slice* of a *pass* over all namespaces. The 
 
 from typing import Protocol
 
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
+from raftsched.raft.ports import Clock
 from raftsched.state.results import Rejected, Result
 from raftsched.store import id_columns
 

@@ -8,11 +8,12 @@ import math
 from collections.abc import Callable
 from functools import partial
 
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.size_budget import STAGES, WARNING_PERCENT, Plan, Stage
+from raftsched.raft.ports import Clock
 from raftsched.state.machine import Machine
 from raftsched.state.queries.history_survey import HistorySurvey
 from raftsched.state.results import Evicted, Result

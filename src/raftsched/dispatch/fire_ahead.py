@@ -19,7 +19,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raftsched.dispatch.ports import Clock, MachineViews
+from raftsched.dispatch.ports import MachineViews
+from raftsched.raft.ports import Clock
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.lanes import FULL
 from raftsched.store.due import ranges

@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection
 
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.dispatch.pacing import Pacing
-from raftsched.dispatch.ports import Clock, MachineViews, Submit
+from raftsched.dispatch.ports import MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
+from raftsched.raft.ports import Clock
 from raftsched.state.results import Fired, Result
 
 # The most rows for one Fire. Fewer are fired if this many have taken too long (pacing.py).

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from raftsched.dispatch.dead_letter_loop import DeadLetterLoop, DeadLetterViews
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
 from raftsched.dispatch.tick_loop import TickLoop, TickViews
@@ -22,6 +22,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import circuit_settings
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
+from raftsched.raft.ports import Clock
 from raftsched.state.commands.deadlines import NONE_DEFERRED, Deferred
 from raftsched.state.results import Rejected, Result
 

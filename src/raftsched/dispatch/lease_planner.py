@@ -18,12 +18,13 @@ from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.credit_split import lease_caps
 from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.placement import Division, Placement, Work
-from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.dispatch.ports import MachineViews, Proposal, Submit
 from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.internal.v1.command_pb2 import POOLING_POOLED, POOLING_UNPOOLED, POOLING_UNSPECIFIED, Pooling
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
+from raftsched.raft.ports import Clock
 from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows

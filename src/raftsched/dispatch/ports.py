@@ -107,11 +107,3 @@ class Submit(Protocol):
     def __call__(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0
     ) -> None: ...
-
-
-class Clock(Protocol):
-    """The node's clocks. They are injected so that the simulator can control time."""
-
-    def wall_ms(self) -> int: ...
-
-    def monotonic(self) -> float: ...

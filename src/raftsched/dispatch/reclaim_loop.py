@@ -11,9 +11,10 @@ the core thread.
 import logging
 from typing import Protocol
 
-from raftsched.dispatch.ports import Clock, MachineViews, Submit
+from raftsched.dispatch.ports import MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
+from raftsched.raft.ports import Clock
 from raftsched.state.results import Reclaimed, Result
 from raftsched.store.meta.meta_rows import StateRow
 

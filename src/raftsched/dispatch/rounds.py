@@ -26,8 +26,9 @@ from raftsched.dispatch.load import Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.pacing import Pacing
 from raftsched.dispatch.pending import BULKY_BYTES
-from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.dispatch.ports import MachineViews, Proposal, Submit
 from raftsched.dispatch.urgency import depends_on_reports
+from raftsched.raft.ports import Clock
 from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
 

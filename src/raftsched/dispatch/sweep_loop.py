@@ -7,8 +7,9 @@ removed nothing, and shrinks with those that removed something. The loop runs on
 import logging
 from typing import Protocol
 
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
+from raftsched.raft.ports import Clock
 from raftsched.state.results import Reclaimed, Result
 
 logger = logging.getLogger(__name__)

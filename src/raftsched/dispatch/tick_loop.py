@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from raftsched.dispatch.ports import Clock, MachineViews, Submit
+from raftsched.dispatch.ports import MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
@@ -21,7 +21,8 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import EXTEND_TICKS, MIN_TICKS, TickBatch, more_ticks
 from raftsched.model.tick_range import TickRange
 from raftsched.model.zones import TZDATA, ZoneData
-from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
+from raftsched.raft.ports import Clock
+from raftsched.state.memory.ticks import LONGEST_LOOKBACK, ScheduleNeed
 from raftsched.state.results import Result
 from raftsched.state.rules.occurrences.calendars import cron_schedule, tick_rules
 from raftsched.store.meta import meta_rows
@@ -52,25 +53,6 @@ REPLACE_EACH_MS = 50
 # A search for a schedule's next tick gives up after a bounded number of candidates. It is resumed after this time.
 SEARCH_AGAIN_S = 60.0
 FORGET_SEARCH_AFTER_S = 3_600.0
-
-
-class ScheduleNeed(Protocol):
-    """A schedule whose tick table is running out or is outdated; see state/memory/ticks.py."""
-
-    @property
-    def schedule_id(self) -> int: ...
-    @property
-    def schedule(self) -> command_pb2.Schedule: ...
-    @property
-    def last_tick_ms(self) -> int: ...
-    @property
-    def rules(self) -> meta_rows.TickTableRow: ...
-    @property
-    def early_ms(self) -> int: ...
-    @property
-    def lookback(self) -> Lookback: ...
-    @property
-    def pin_ms(self) -> int: ...
 
 
 class _Jump(NamedTuple):

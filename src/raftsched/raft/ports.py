@@ -90,6 +90,8 @@ class StateMachine(Protocol):
 
 
 class Clock(Protocol):
+    """The node's clocks. They are injected so that the simulator can control time."""
+
     def wall_ms(self) -> int:
         """Returns milliseconds since the epoch. The value may jump."""
         ...

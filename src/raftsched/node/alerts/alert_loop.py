@@ -9,7 +9,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.ports import Clock, Submit
+from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model import alerts, levels
@@ -19,6 +19,7 @@ from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import CredentialStatus
+from raftsched.raft.ports import Clock
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
