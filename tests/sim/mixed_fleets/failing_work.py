@@ -51,11 +51,18 @@ def check_delays(seed: int, mix: Mix, record: Record) -> str:
     saved_s = sum(job.run_s for job in saved) / mix.final_slots
     delays_s = {number: waits[number] - usual[number] - saved_s for number in waits.keys() & usual.keys()}
     measured = f"healthy jobs start up to {max(delays_s.values(), default=0):.1f} s later than without circuits"
-    if late := sorted(
-        number for number, delay_s in delays_s.items() if delay_s > MOST_DELAY_S and not _is_hidden(jobs[number], jobs)
-    ):
+    delayed = sorted(number for number, delay_s in delays_s.items() if delay_s > MOST_DELAY_S)
+    if late := [number for number in delayed if not _is_hidden(jobs[number], _waiting_with(number, jobs, record))]:
         raise Violation(f"delayed jobs: {measured}; {len(late)} are too late, first {jobs[late[0]]}")
     return measured
+
+
+def _waiting_with(number: int, jobs: Sequence[Job], record: Record) -> list[Job]:
+    """Omits the jobs that came after this one had started, and the healthy ones that had started before it came."""
+    sent_s, started_s = jobs[number].sent_s, record.started_s.get(number, math.inf)
+    return [
+        job for at, job in enumerate(jobs) if job.sent_s <= started_s and record.started_s.get(at, sent_s) >= sent_s
+    ]
 
 
 def _is_hidden(job: Job, jobs: Sequence[Job]) -> bool:
