@@ -30,9 +30,8 @@ async def change_schedules(
         if not (isinstance(error, NodeTooOld) or is_unknown_field(error)):
             raise
         if (earlier := _as_apply(request, is_stored=is_stored)) is None:
-            raise NodeTooOld(
-                "This change of a schedule needs raftsched 0.7.0 or later on all nodes.", metadata={"release": "0.7.0"}
-            ) from error
+            needs = "raftsched 0.7.0 or later on every node, and no [upgrade] hold = true"
+            raise NodeTooOld(f"This change of a schedule needs {needs}.", metadata={"release": "0.7.0"}) from error
     return [await change_by_apply(client, earlier)]
 
 

@@ -249,7 +249,7 @@ async def test_below_level_7_the_sdk_makes_the_calls_of_0_6(tmp_path: Path) -> N
         assert [one.next_run_time async for one in task.aschedules()] == [next_run]
         zoned = task.recurring("b", every=86_400, time_zone="UTC", start=next_run)
         for needs_level in (task.apause("a"), task.recurring("b", run_at=next_run).aschedule(), zoned.aschedule()):
-            with pytest.raises(NodeTooOld):
+            with pytest.raises(NodeTooOld, match="hold = true"):
                 await needs_level
         async with refused() as error:
             await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=zoned.prepare().change.save))
