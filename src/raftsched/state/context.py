@@ -261,7 +261,7 @@ class ApplyContext:
     def _review_keys(self) -> None:
         """Lets the concurrency keys follow the circuits that have opened or closed."""
         circuits, key_queues = self.limits.circuits, [ready.key_queues for ready in self.ready_queues()]
-        shared = [key for one in key_queues if one for key in one.partly_covered(circuits.are_switched)]
+        shared = [key for one in key_queues if one for key in one.affected(circuits.are_switched)]
         for one in key_queues:
             one.review(shared)
         circuits.switched.clear()

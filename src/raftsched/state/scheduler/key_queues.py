@@ -182,15 +182,20 @@ class KeyQueues:
             for key, waiters in queues.items():
                 yield key, _LANE.unpack_from(waiters), bytes(waiters[: lanes.ENTRY_BYTES])
 
-    def partly_covered(self, are_covered: Callable[[Records], Mask]) -> list[int]:
-        """Returns the keys whose admissions may change if the covered waiters are stopped, or are no longer."""
+    def affected(self, are_covered: Callable[[Records], Mask]) -> list[int]:
+        """Returns the keys whose admissions may change if the covered waiters are stopped, or are no longer.
+
+        Only waiters of one lane are certain to be stopped together. Others can differ even if all are covered, because
+        a further open circuit may stop some of them.
+        """
         has_peers = any(self.peers())
         queues = (one for own in self._waiters.values() for one in own.values() if has_peers or len(one) > WAITER_BYTES)
         if not len(waiters := _unpack(one[: _MOST_ADMITTED * WAITER_BYTES] for one in queues)):
             return []
-        keys, is_covered = waiters["concurrency_key"], are_covered(waiters)
-        found = keys[is_covered] if has_peers else np.intersect1d(keys[is_covered], keys[~is_covered])
-        return [*set(found.tolist())]
+        keys, places = waiters["concurrency_key"], waiters[["rank", "concurrency_key"]]
+        lanes_of, covered = waiters[["queue", "handler", "namespace", "tenant"]], keys[are_covered(waiters)]
+        mixed = keys[1:][(places[1:] == places[:-1]) & (lanes_of[1:] != lanes_of[:-1])]
+        return [*set((covered if has_peers else np.intersect1d(covered, mixed)).tolist())]
 
     def has_waiters(self, key: int) -> bool:
         return any(queues.get(key) for queues in self._waiters.values())
