@@ -7,15 +7,15 @@ job that keeps the circuit open. So that execution is exchanged for one of these
 2. One of a series that spreads evenly over the tenants, and over the backlog of each.
 3. The oldest. Jobs that always need several attempts would otherwise never get to succeed.
 
-The first two turns prefer executions that have failed least, and then those whose previous run, if any, has succeeded.
-The second also prefers the *sources* that are not in the streak, so that fifty dead hosts do not hide a healthy one. A
-source is a tenant with a concurrency key, if any.
+The first two turns prefer executions that have failed least, or under a breaker longest ago, and then those whose
+previous run, if any, has succeeded. The second also prefers the *sources* that are not in the streak, so that fifty
+dead hosts do not hide a healthy one. A source is a tenant with a concurrency key, if any.
 
 A probe obeys all limits and keys. It may overtake in a FIFO lane, but under a concurrency key with a limit of 1 it
-overtakes only executions that have failed more often.
+overtakes only executions that have failed, or that this lease cannot take.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from heapq import nlargest, nsmallest
 
@@ -83,10 +83,12 @@ class Probes:
         failed = set(circuit.sources if turn % len(_TURNS) == _SPREAD else ())
         untried, found = self._lanes(scope, turn, failed)
         sample = [*_sample(untried, ENTRY_BYTES, turn), *_sample(found, ENTRY_BYTES, turn)]
-        candidates, taken = self._ranked([*sample, *selected["execution"].tolist()], turn, failed), set[int]()
+        ranked = partial(self._ranked, turn=turn, is_breaker=bool(circuit.is_proven) and not self._taker.ejection)
+        candidates, taken = ranked([*sample, *selected["execution"].tolist()], failed), set[int]()
         for at in range(len(candidates)):
             if left and (record := candidates[at : at + 1])["execution"].item() not in taken and self._fits(record):
-                record = self._best_of_key(record, turn) if record["concurrency_key"].item() else record
+                if record["concurrency_key"].item():
+                    record = next(self._startable(ranked(self._of_key(record, turn), set()), scope), record)
                 self._spend(record, 1)
                 source.select_also(self._selection, record)
                 taken.add(record["execution"].item())
@@ -120,7 +122,7 @@ class Probes:
                 )
         return untried, found
 
-    def _ranked(self, ids: list[int], turn: int, failed: set[int]) -> Records:
+    def _ranked(self, ids: list[int], failed: set[int], *, turn: int, is_breaker: bool) -> Records:
         """Returns the READY records of the executions, the best probe first. Equals keep their order."""
         found = self._source.accounts.read(arrays.ints([*dict.fromkeys(ids)]))
         records = self._source.read_records(found.ids)
@@ -131,10 +133,11 @@ class Probes:
             return records.take(np.lexsort((found.ids, is_unfit)))
         has_failed = np.isin(self._source.statuses(found["previous"]), (0, ExecutionState.SUCCEEDED), invert=True)
         has_failed |= np.array([source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()])
-        # A breaker's probes fail without being counted, so the time of the last lease decides among them.
-        return records.take(np.lexsort((has_failed, found["leased_ms"], found["failures"], is_unfit)))
+        # A breaker's probes fail without being counted. By that count, a bad job could stay ahead for the whole day.
+        failures = () if is_breaker else (found["failures"],)
+        return records.take(np.lexsort((has_failed, found["leased_ms"], *failures, is_unfit)))
 
-    def _best_of_key(self, admitted: Records, turn: int) -> Records:
+    def _of_key(self, admitted: Records, turn: int) -> list[int]:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""
         key, limit, _ = admitted[_KEY].item()
         waiters = self._source.key_queues.packed(admitted["rank"].item(), key)
@@ -142,8 +145,15 @@ class Probes:
             ids = _ids(waiters[: _MOST_BEHIND * WAITER_BYTES], WAITER_BYTES)
         else:
             ids = _sample([waiters], WAITER_BYTES, turn)
-        found = self._ranked([*ids, admitted["execution"].item()], turn, set())
-        return found.compress(found[_LANE + _KEY] == admitted[_LANE + _KEY])[:1]
+        return [*ids, admitted["execution"].item()]
+
+    def _startable(self, records: Records, scope: Scope) -> Iterator[Records]:
+        """Yields each of a key's waiters that is in the scope, and that this lease could take, whatever its lane."""
+        is_wanted = np.isin(records["queue"], self._queues) & self._source.can_run(self._handlers, records)
+        for field in _LANE:
+            if wanted := getattr(scope, field):
+                is_wanted &= records[field] == wanted
+        return filter(self._fits, (records[at : at + 1] for at in is_wanted.nonzero()[0].tolist()))
 
     def _fits(self, record: Records) -> bool:
         key, limit, rate = record[_KEY].item()

@@ -159,3 +159,37 @@ def test_a_breaker_goes_on_protecting_when_the_error_changes(fleet: Fleet, failu
     fleet.run(2)
     fleet.failure = failure
     assert 0 < fleet.run(5) <= 5
+
+
+def test_spared_bad_jobs_do_not_keep_the_probes_from_jobs_that_have_failed_once(fleet: Fleet) -> None:
+    fleet.put_limit(circuit_breaker=True)
+    fleet.send(1, "bad", max_attempts=100)
+    trip(fleet, 24, "good", max_attempts=100)
+    fleet.send(3, "bad", max_attempts=100)
+    fleet.fails, fleet.step_ms = never, 500
+    fleet.run(30, lambda: fleet.succeeded["good"] == 24)
+    assert fleet.succeeded["good"] == 24
+
+
+def test_a_probe_finds_another_tenants_job_behind_the_bad_jobs_of_its_key(fleet: Fleet) -> None:
+    key = {"concurrency_key": "account", "concurrency_limit": 1}
+    trip(fleet, 25, "bad", tenants=["t0", "t1"], max_attempts=1)
+    fleet.send(2, "bad", tenant="t0", **key)
+    fleet.send(1, "good", tenant="t1", **key)
+    fleet.fails, fleet.step_ms = never, 500
+    fleet.run(30, lambda: fleet.succeeded["good"])
+    assert fleet.succeeded["good"] == 1
+
+
+def test_a_key_passes_to_another_tenant_when_the_wider_of_two_circuits_closes(fleet: Fleet) -> None:
+    """A restarted replica admits that job, so one that did not would diverge."""
+    key = {"concurrency_key": "account", "concurrency_limit": 1}
+    fleet.put_limit("t0", LIMIT_SCOPE_TENANT, circuit_breaker=True)
+    trip(fleet, 25, "bad", handler="other", tenant="t0", max_attempts=1)
+    fleet.send(100, "bad", tenant="t2", max_attempts=1)
+    fleet.run(5, lambda: len(fleet.open) == 2)
+    assert len(fleet.open) == 2
+    fleet.send(1, tenant="t0", **key)
+    fleet.send(1, tenant="t1", **key)
+    fleet.put_limit("mail", ignore_streaks=True)
+    assert (len(fleet.open), fleet.node.machine._context.ready.key_queues.blocked) == (1, {})

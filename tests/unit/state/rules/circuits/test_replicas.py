@@ -2,6 +2,7 @@
 
 import random
 from contextlib import closing
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -33,8 +34,9 @@ def test_a_replica_that_restarts_often_decides_alike(
         if rng.random() < 0.4:
             fleet.put_limit(name, scope, circuit_breaker=True)
     fleet.put_limit(rng.choice(("*", "t1")), LIMIT_SCOPE_TENANT, concurrency=3, rate=rng.choice((0, 4_000)))
-    for _ in range(25):
-        fleet.fails = always if rng.random() < 0.6 else never
+    # If chance has opened no circuit in 25 rounds, an outage lasts until one opens.
+    for turn in takewhile(lambda turn: turn < 25 or not fleet.ever_open, range(100)):
+        fleet.fails = always if rng.random() < 0.6 or turn >= 25 else never
         key, tag = rng.randrange(5), rng.choice(("good", "good", "bad"))
         terms = {"concurrency_key": f"k{key}", "concurrency_limit": key, "concurrency_rate": 5_000 * (key == 2)}
         good += (count := rng.randint(1, 8)) * (tag == "good")
