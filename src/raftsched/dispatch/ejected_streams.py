@@ -1,7 +1,8 @@
 """Chooses the streams of ejected workers (state/scheduler/worker_circuits.py) that ask for work in the next round.
 
-Such a worker never counts as having room. It gets a probe before the other workers are served, and of its other
-handlers it gets what they leave.
+Such a worker never counts as having room. Once the other workers have had a series of successes, it gets a probe
+before they are served. Any other probe, and the work of its other handlers, comes from what they leave. A queue's
+backlog may consist of jobs that nobody can start, and the worker would otherwise fail each new job beside idle workers.
 """
 
 import math
@@ -9,7 +10,6 @@ from collections.abc import Callable, Container, Mapping
 
 from raftsched.dispatch.ports import MachineViews
 from raftsched.dispatch.stream_groups import Group, Stream
-from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import ejected_offers
 from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 
@@ -30,20 +30,24 @@ def _next_probe_ms(ejection: Ejection, ready_since_ms: int | None) -> int | None
 
 
 def due_probe(
-    machine: MachineViews, session: int, offered: HandlerSet, coming: Container[HandlerPool], is_due: IsDue
-) -> HandlerPool | None:
-    """Returns the pool from which the session should get a probe now. The round fires jobs of the pools in `coming`."""
-    due = []
+    machine: MachineViews, session: int, group: Group, coming: Container[HandlerPool], is_due: IsDue
+) -> tuple[HandlerPool | None, bool]:
+    """Returns the pool from which the session should get a probe now, and whether before the other workers.
+
+    The round fires jobs of the pools in `coming`.
+    """
+    due, offered = [], group.handlers
     for pool, ejection in machine.ejections[session].items():
         if pool.handler in offered and (machine.ready_by_queue.get(pool.queue) or pool in coming):
             handlers = ejected_offers.only(offered, pool.handler)
-            if is_due(_next_probe_ms(ejection, machine.ready_since_ms(pool.queue))) and (
+            backlog_since_ms = None if group.has_rivals else machine.ready_since_ms(pool.queue)
+            if is_due(_next_probe_ms(ejection, backlog_since_ms)) and (
                 pool in coming
                 or machine.leasable(pool.queue, handlers)
                 or is_due(machine.refill_ms(pool.queue, handlers))
             ):
-                due.append((ejection.earliest_lease_ms, pool))
-    return min(due)[1] if due else None
+                due.append((ejection.earliest_lease_ms, pool, ejection.spaced_probe_ms is not None))
+    return min(due)[1:] if due else (None, False)
 
 
 def leftover(machine: MachineViews, session: int, group: Group, claimed: Mapping[str, int], is_due: IsDue) -> int:

@@ -400,7 +400,7 @@ class LeasePlanner:
     def _plan_ejected(
         self, groups: Sequence[Group], proposals: list[Proposal], claimed: dict[str, int], now_s: float
     ) -> None:
-        """Adds the leases of ejected workers: probes before the planned leases, and all others after them."""
+        """Adds the leases of ejected workers: before the planned leases if `due_probe` says so, else after them."""
         machine, coming, self._coming = self._machine, self._coming, set()
         ejected = {one: group for group in groups for one in group.available if one.session in machine.ejections}
         if len(ejected) > ejected_streams.EXAMINED_AT_ONCE:
@@ -413,7 +413,8 @@ class LeasePlanner:
             joined = ejected[stream]
             group = stream.apart = stream.apart or Group(stream.queues, joined.handlers)
             is_due = partial(self._is_due, group, now_s=now_s)
-            if pool := ejected_streams.due_probe(machine, stream.session, joined.handlers, coming, is_due):
+            pool, goes_first = ejected_streams.due_probe(machine, stream.session, joined, coming, is_due)
+            if pool:
                 # A probe is one execution, but level 6 may fill all free slots of a partially ejected worker.
                 queues, limit = [pool.queue], max(1, stream.free_slots)
             elif (
@@ -429,7 +430,7 @@ class LeasePlanner:
             self._add_share(many, stream, limit).probe = pool.handler if pool else ""
             deliver = partial(self._deliver, group, [stream], limit)
             proposals.insert(
-                0 if pool else len(proposals), Proposal(command_pb2.Command(lease_many=many), limit, deliver)
+                0 if goes_first else len(proposals), Proposal(command_pb2.Command(lease_many=many), limit, deliver)
             )
 
     def _work(

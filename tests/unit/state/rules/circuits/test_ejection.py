@@ -222,3 +222,19 @@ def test_rare_successes_do_not_protect_a_broken_worker(fleet: Fleet) -> None:
     fleet.send(1_000, max_attempts=1)
     fleet.run(15)
     assert 0 < fleet.dead <= 50
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_backlog_that_nobody_can_start_gives_an_ejected_worker_no_retries_beside_an_idle_one(
+    fleet: Fleet, nodes: int
+) -> None:
+    fleet.nodes = nodes
+    broken = fleet.add(always)
+    fleet.add()
+    fleet.send(1, "stuck", handler="unknown")
+    fleet.send(12, max_attempts=1)
+    fleet.run(5)
+    assert (fleet.ejected, fleet.blamed) == ({broken.session}, set())
+    fleet.send(1, "good", max_attempts=10, initial_backoff_ms=3_000, max_backoff_ms=3_000)
+    fleet.run(5)
+    assert fleet.succeeded["good"] == 1
