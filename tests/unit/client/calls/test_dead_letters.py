@@ -13,6 +13,7 @@ from raftsched.client import (
     Context,
     JobNotFound,
     JobSpec,
+    LimitScope,
     Retention,
     RetryPolicy,
     Worker,
@@ -63,6 +64,8 @@ async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent
 
     spec = JobSpec("mail.send", run_at=datetime.now(UTC), retry=RetryPolicy(max_attempts=1))
     async with Client([node]) as client, serving(worker):
+        # A pace would let only one job fail each second.
+        await client.put_limit(LimitScope.HANDLER, "mail.send", ignore_streaks=True)
         await client.create_many([spec] * many)
         status = await status_when(client, lambda status: status.dead_letters == many)
         assert status.kept.attempts == many
