@@ -66,9 +66,10 @@ async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent
     async with Client([node]) as client, serving(worker):
         # A pace would let only one job fail each second.
         await client.put_limit(LimitScope.HANDLER, "mail.send", ignore_streaks=True)
+        attempts_before = (await client.status()).kept.attempts
         await client.create_many([spec] * many)
         status = await status_when(client, lambda status: status.dead_letters == many)
-        assert status.kept.attempts == many
+        assert status.kept.attempts == attempts_before + many
         assert AlarmKind.DEAD_LETTERS not in {alarm.kind for alarm in status.alarms}
         letters = [letter.execution.id async for letter in client.dead_letters(linearizable=True)]
         assert len(letters) == many

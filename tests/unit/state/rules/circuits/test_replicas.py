@@ -56,7 +56,8 @@ def test_a_replica_that_restarts_often_decides_alike(
         fleet.run(rng.choice((0.25, 1)))
     assert fleet.ever_open
     fleet.node.check()
-    fleet.fails, fleet.step_ms = never, 1_000
+    # With longer steps, the first node's planner would take the other nodes' workers for absent (placement.py).
+    fleet.fails = never
     fleet.run(900, lambda: fleet.succeeded["good"] == good)
     assert fleet.succeeded["good"] == good
     with closing((twin := Node(tmp_path / "twin", node_id=2)).machine):
