@@ -139,13 +139,12 @@ class Probes:
 
     def _of_key(self, admitted: Records, turn: int) -> list[int]:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""
-        key, limit, _ = admitted[_KEY].item()
-        waiters = self._source.key_queues.packed(admitted["rank"].item(), key)
-        if limit & ~LANE_FLAGS == 1:
-            ids = _ids(waiters[: _MOST_BEHIND * WAITER_BYTES], WAITER_BYTES)
-        else:
-            ids = _sample([waiters], WAITER_BYTES, turn)
-        return [*ids, admitted["execution"].item()]
+        waiters = self._source.key_queues.packed(admitted["rank"].item(), admitted["concurrency_key"].item())
+        ids = [*_sample([waiters], WAITER_BYTES, turn), admitted["execution"].item()]
+        # The jobs of one key may state different limits. Those with a limit of 1 rely on their order.
+        if 1 in arrays.ints(self._source.read_records(arrays.ints(ids))["concurrency_limit"]) & ~LANE_FLAGS:
+            ids[:-1] = _ids(waiters[: _MOST_BEHIND * WAITER_BYTES], WAITER_BYTES)
+        return ids
 
     def _startable(self, records: Records, scope: Scope) -> Iterator[Records]:
         """Yields each of a key's waiters that is in the scope, and that this lease could take, whatever its lane."""

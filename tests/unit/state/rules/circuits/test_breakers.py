@@ -193,3 +193,25 @@ def test_a_key_passes_to_another_tenant_when_the_wider_of_two_circuits_closes(fl
     fleet.send(1, tenant="t1", **key)
     fleet.put_limit("mail", ignore_streaks=True)
     assert (len(fleet.open), fleet.node.machine._context.ready.key_queues.blocked) == (1, {})
+
+
+def test_a_handler_gets_a_probe_behind_the_jobs_that_another_circuit_stops(fleet: Fleet) -> None:
+    key = {"concurrency_key": "account", "concurrency_limit": 1}
+    trip(fleet, 25, "bad", max_attempts=1)
+    fleet.send(25, "bad", handler="other", max_attempts=1)
+    fleet.run(1)
+    assert (len({one.scope.handler for one in fleet.open}), fleet.dead) == (2, 50)
+    fleet.send(3, "bad", **key)
+    fleet.send(1, "good", handler="other", **key)
+    fleet.fails = never
+    fleet.run(10, lambda: fleet.succeeded["good"])
+    assert fleet.succeeded["good"] == 1
+
+
+def test_probes_keep_the_order_of_jobs_with_a_limit_of_1_behind_a_higher_limit(fleet: Fleet) -> None:
+    trip(fleet, 25, max_attempts=1)
+    fleet.fails = never
+    for tag, limit in zip("abcd", (3, 1, 1, 1), strict=True):
+        fleet.send(1, tag, concurrency_key="account", concurrency_limit=limit)
+    fleet.run(10)
+    assert "".join(one.tag for one in fleet.started) == "abcd"
