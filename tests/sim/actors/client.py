@@ -32,7 +32,7 @@ from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.actors.blocks import BLOCK, BLOCK_EVERY_S, MOST_BLOCKS
 from tests.sim.actors.change_calls import ChangeCalls, check_became_invalid, draw_dependent_settings, draw_policies
 from tests.sim.actors.create_requests import creation, draw_namespace, draw_settings
-from tests.sim.actors.handlers import FAILING, HANDLERS
+from tests.sim.actors.handlers import FAILING, HANDLERS, MOODY
 from tests.sim.actors.specs import Spec
 from tests.sim.checks.dependencies import ANY_FAILED, RULES
 from tests.sim.checks.ledger import JobRecord, Ledger
@@ -198,6 +198,17 @@ class SimClient(ChangeCalls):
         record.follows_ticks = any(one.is_recurring or one.follows_ticks for one in chosen)
         draw_dependent_settings(record, rng)
         await self._submit_creation([record])
+
+    async def _create_revivable(self) -> None:
+        """Creates a job that often becomes a dead letter whose replay succeeds, and a job that needs its success."""
+        upstream = self._record(depends=True)
+        upstream.handler, upstream.due_ms = MOODY, upstream.asked_ms
+        await self._submit_creation([upstream])
+        if upstream.job_id:
+            record = self._record(depends=True)
+            record.settings.namespace, record.rule = upstream.settings.namespace, job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
+            record.upstreams, record.upstream_ids = [upstream.key], [upstream.job_id]
+            await self._submit_creation([record])
 
     def _is_level_4(self) -> bool:
         return self._has_level(levels.LEVEL_4)

@@ -126,8 +126,7 @@ SCHEDULE_MUTANTS = (
         (),
         client_pause_s=(0.05, 0.4),
         fault_s=12.0,
-        favoured=("_create_batch", "_create_dependent", "_replay"),
-        first_seed=42,
+        favoured=("_create_revivable", "_replay"),
     ),
     Mutant(
         "waits for ticks that are gone",
