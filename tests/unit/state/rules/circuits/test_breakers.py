@@ -195,17 +195,17 @@ def test_a_key_passes_to_another_tenant_when_the_wider_of_two_circuits_closes(fl
     assert (len(fleet.open), fleet.node.machine._context.ready.key_queues.blocked) == (1, {})
 
 
-def test_a_handler_gets_a_probe_behind_the_jobs_that_another_circuit_stops(fleet: Fleet) -> None:
+def test_a_key_keeps_its_order_when_two_stopped_handlers_recover(fleet: Fleet) -> None:
     key = {"concurrency_key": "account", "concurrency_limit": 1}
     trip(fleet, 25, "bad", max_attempts=1)
     fleet.send(25, "bad", handler="other", max_attempts=1)
     fleet.run(1)
     assert (len({one.scope.handler for one in fleet.open}), fleet.dead) == (2, 50)
-    fleet.send(3, "bad", **key)
-    fleet.send(1, "good", handler="other", **key)
+    fleet.send(3, "update", handler="other", **key)
+    fleet.send(1, "delete", **key)
     fleet.fails = never
-    fleet.run(10, lambda: fleet.succeeded["good"])
-    assert fleet.succeeded["good"] == 1
+    fleet.run(10)
+    assert [one.tag for one in fleet.started if one.tag != "bad"] == ["update"] * 3 + ["delete"]
 
 
 def test_probes_keep_the_order_of_jobs_with_a_limit_of_1_behind_a_higher_limit(fleet: Fleet) -> None:
