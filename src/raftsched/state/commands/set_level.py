@@ -46,8 +46,9 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     check_level("the cluster", command.level, command.release)
     checksum_position = context.writer.checksum_position()
     if command.level == levels.STREAKS:
-        pace_migration.end_level(context)
-    context.raise_level_to(command.level)
+        pace_migration.raise_level(context, command.level)
+    else:
+        context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
     if command.level >= levels.CHECKSUMS:

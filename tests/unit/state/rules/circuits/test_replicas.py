@@ -10,10 +10,19 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.scheduler import probes
-from raftsched.v1.limit_pb2 import LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.soak import seeds
 from tests.unit.state.rules.circuits.fleet import Fleet, always, never
 from tests.unit.state.support.machines import QUEUE, Node
+
+
+def check_restarting_replica(fleet: Fleet, tmp_path: Path, rng: random.Random) -> None:
+    with closing((twin := Node(tmp_path / "twin", node_id=2, level=fleet.node.first_level)).machine):
+        for entry in fleet.node.entries:
+            twin.apply(entry)
+            if rng.random() < 0.15:
+                twin.drop_memory()
+        assert twin.machine.digest == fleet.node.machine.digest
 
 
 @pytest.mark.suite("long")
@@ -60,16 +69,11 @@ def test_a_replica_that_restarts_often_decides_alike(
     fleet.fails = never
     fleet.run(900, lambda: fleet.succeeded["good"] == good)
     assert fleet.succeeded["good"] == good
-    with closing((twin := Node(tmp_path / "twin", node_id=2)).machine):
-        for entry in fleet.node.entries:
-            twin.apply(entry)
-            if rng.random() < 0.15:
-                twin.drop_memory()
-        assert twin.machine.digest == fleet.node.machine.digest
+    check_restarting_replica(fleet, tmp_path, rng)
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_6])
-def test_a_breaker_and_an_ejection_of_level_6_begin_again_at_level_7(fleet: Fleet) -> None:
+def test_the_rise_from_level_6_leaves_no_old_rows_and_ejects_a_broken_worker_again(fleet: Fleet) -> None:
     fleet.put_limit("mail", circuit_breaker=True)
     fleet.add()
     broken = fleet.add(always)
@@ -82,3 +86,40 @@ def test_a_breaker_and_an_ejection_of_level_6_begin_again_at_level_7(fleet: Flee
     assert not [key for key, _ in fleet.node.table("meta") if key.startswith((b"circuit/", b"baseline/", b"ejection"))]
     fleet.run(3)
     assert (bool(fleet.open), fleet.ejected, fleet.dead) == (True, {broken.session}, 0)
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_6])
+@pytest.mark.parametrize(
+    ("name", "scope", "tenants"),
+    [
+        ("mail", LIMIT_SCOPE_HANDLER, 1),
+        ("*", LIMIT_SCOPE_HANDLER, 16),
+        ("t0", LIMIT_SCOPE_TENANT, 1),
+        (QUEUE, LIMIT_SCOPE_QUEUE, 16),
+    ],
+)
+def test_an_open_breaker_of_level_6_keeps_a_small_backlog_through_the_rise(
+    fleet: Fleet, name: str, scope: int, tenants: int, tmp_path: Path
+) -> None:
+    """These jobs are too few to open a breaker of level 7."""
+    fleet.put_limit(name, scope, circuit_breaker=True)
+    fleet.add()
+    fleet.step_ms = 250
+    fleet.send(1, "earlier", namespace="idle", tenants=["t0"])
+    fleet.run(1)
+    fleet.fails = always
+    for at in range(16):
+        key = {"concurrency_key": "k", "concurrency_limit": 1} if at < 3 else {}
+        fleet.send(1, "good", namespace="shop", tenants=[f"t{at % tenants}"], max_attempts=5, max_backoff_ms=500, **key)
+    fleet.run(5)
+    opened_ms = {one.opened_ms for one in fleet.open if one.is_breaker}
+    fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
+    assert {one.opened_ms for one in fleet.open if one.is_breaker} == opened_ms != set()
+    assert len({one.scope.namespace for one in fleet.open}) == 1
+    assert fleet.run(20) > 0
+    assert fleet.dead == 0
+    fleet.fails = never
+    fleet.run(30, lambda: fleet.succeeded["good"] == 16)
+    assert (fleet.succeeded["good"], fleet.open) == (16, [])
+    fleet.node.check()
+    check_restarting_replica(fleet, tmp_path, random.Random(0))
