@@ -31,7 +31,7 @@ from raftsched.v1.explain_pb2 import Explanation
 _ERROR_LENGTH = 200
 # A job's start deadline limits how late an occurrence may start. The state does not record why one was missed, so the
 # explanation lists all possible causes.
-LATE_CAUSES = "during a pause, behind an earlier run, or before a worker was free"
+LATE_CAUSES = "before the job was saved, during a pause, behind an earlier run, or before a worker was free"
 LATE_REMEDY = "lengthen the job's start deadline, or add workers if there were too few"
 
 

@@ -88,7 +88,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
-            raise Failure(f"the backup arrived incomplete or corrupt: {error.message}", reason=error.reason) from error
+            raise Failure(f"cannot use the backup that arrived: {error.message}", reason=error.reason) from error
     if without_quorum:
         warn(
             f"no majority has confirmed that this backup is current. If node {header.node} was down or cut off, it "
