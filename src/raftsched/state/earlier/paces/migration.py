@@ -11,6 +11,7 @@ from raftsched.state.earlier.paces.parts import circuits_of, outliers_of
 from raftsched.state.rules.circuits import streaks
 from raftsched.state.scheduler import scopes
 from raftsched.state.scheduler.scopes import Scope
+from raftsched.store import keys
 from raftsched.store.queues.circuit_rows import Circuit
 
 
@@ -21,25 +22,21 @@ def raise_level(context: ApplyContext, level: int) -> None:
     for session, pools in sorted(outliers.windows.by_session.items()):
         for pool in sorted(pools):
             outliers.forget(session, pool)
+    # Removing a circuit has staged shorter backoffs, in objects that the new level replaces.
+    context.flush()
     context.raise_level_to(level)
     context.limits.circuits.put_all(breakers)
     context.limits_eased([*breakers])
 
 
 def _converted_breakers(context: ApplyContext) -> dict[int, Circuit]:
-    """Returns the open breakers as circuits of level 7, by slot.
-
-    A breaker of a whole handler, tenant or queue spans namespaces. It becomes one for each namespace with a recent
-    failure of that handler or tenant, or for a queue with any recent failure. The circuits of pairs record those.
-    """
+    """Returns the open breakers as circuits of level 7, by slot. One that spans namespaces becomes several."""
     circuits, settings, converted = circuits_of(context), context.circuit_settings, {}
-    failing = defaultdict[tuple[int, int], set[int]](set)
-    for pair in (Scope.of(slot) for slot in circuits.by_slot if slot < 0):
-        for handler_and_tenant in ((pair.handler, 0), (0, pair.tenant), (0, 0)):
-            failing[handler_and_tenant].add(pair.namespace)
-    for slot, described in sorted(circuits.described(circuits.open_slots()).items()):
+    breakers = circuits.described(circuits.open_slots())
+    namespaces = _namespaces_with_work(context) if breakers else {}
+    for slot, described in sorted(breakers.items()):
         old, scope = circuits.open[slot], described.scope
-        for namespace in [scope.namespace] if scope.namespace else sorted(failing[scope.handler, scope.tenant]):
+        for namespace in sorted(namespaces[scope] or namespaces[Scope()]):
             new = Circuit(streak=max(1, old.streak), began_ms=old.opened_ms, failing_ms=old.failing_ms, is_proven=1)
             new.most_leased, new.expires_ms = described.most_leased, old.failed_ms + settings.proven_idle_ms
             streaks.probe_every(new, settings.breaker_probe_ms, context.now_ms)
@@ -47,3 +44,23 @@ def _converted_breakers(context: ApplyContext) -> dict[int, Circuit]:
             new.opened_ms = old.opened_ms
             converted[~scopes.packed(scope.queue, scope.tenant, scope.handler, namespace)] = new
     return converted
+
+
+def _namespaces_with_work(context: ApplyContext) -> defaultdict[Scope, set[int]]:
+    """Returns the namespaces that have ready executions or recent failures in each scope.
+
+    Other namespaces must get no breaker, because no probe would close it. Failures stand for the executions in backoff,
+    and are known from the circuits of pairs. These name no queue, so `Scope()` has the namespaces of all failures.
+    """
+    catalog, found = context.catalog, defaultdict[Scope, set[int]](set)
+    for pair in (Scope.of(slot) for slot in circuits_of(context).by_slot if slot < 0):
+        for scope in (pair, Scope(handler=pair.handler), Scope(tenant=pair.tenant), Scope()):
+            found[scope].add(pair.namespace)
+    for queue in [*context.ready.by_queue]:
+        for handler in context.ready.handlers(queue):
+            context.writer.allow_preemption()
+            names = map(catalog.namespace_named, context.ready.by_namespace(queue, handler))
+            ids = {catalog.find_name(keys.NAMESPACE, name) for name in names} - {0}
+            found[Scope(queue=catalog.find_name(keys.QUEUE, queue))] |= ids
+            found[Scope(handler=catalog.find_name(keys.HANDLER, handler))] |= ids
+    return found

@@ -105,8 +105,8 @@ def test_an_open_breaker_of_level_6_keeps_a_small_backlog_through_the_rise(
     fleet.put_limit(name, scope, circuit_breaker=True)
     fleet.add()
     fleet.step_ms = 250
-    fleet.send(1, "earlier", namespace="idle", tenants=["t0"])
-    fleet.run(1)
+    fleet.add(queues=["second"])
+    unrelated = fleet.send(1, "bad", namespace="crm", queue="second", handler="other", tenants=["x"], max_attempts=1)
     fleet.fails = always
     for at in range(16):
         key = {"concurrency_key": "k", "concurrency_limit": 1} if at < 3 else {}
@@ -117,9 +117,37 @@ def test_an_open_breaker_of_level_6_keeps_a_small_backlog_through_the_rise(
     assert {one.opened_ms for one in fleet.open if one.is_breaker} == opened_ms != set()
     assert len({one.scope.namespace for one in fleet.open}) == 1
     assert fleet.run(20) > 0
-    assert fleet.dead == 0
+    assert fleet.dead == len(unrelated)
     fleet.fails = never
     fleet.run(30, lambda: fleet.succeeded["good"] == 16)
     assert (fleet.succeeded["good"], fleet.open) == (16, [])
+    fleet.node.check()
+    check_restarting_replica(fleet, tmp_path, random.Random(0))
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_6])
+def test_a_breaker_of_level_6_goes_on_covering_a_namespace_that_has_not_failed_yet(fleet: Fleet) -> None:
+    fleet.put_limit("*", circuit_breaker=True)
+    fleet.add()
+    fleet.step_ms, fleet.fails = 250, always
+    fleet.send(16, tenants=[f"t{at}" for at in range(16)], max_attempts=5, max_backoff_ms=500)
+    fleet.run(5)
+    fleet.send(5, namespace="late", max_attempts=2, max_backoff_ms=500)
+    fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
+    fleet.run(15)
+    assert (len({one.scope.namespace for one in fleet.open}), fleet.dead) == (2, 0)
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_6])
+def test_the_rise_recalls_the_probes_whose_backoff_level_6_has_extended(fleet: Fleet, tmp_path: Path) -> None:
+    fleet.put_limit("mail", circuit_breaker=True)
+    fleet.add()
+    fleet.step_ms, fleet.fails = 1_000, always
+    fleet.send(16, "good", max_attempts=50, max_backoff_ms=500, concurrency_key="k", concurrency_limit=1)
+    fleet.run(120)
+    fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
+    fleet.fails = never
+    fleet.run(30)
+    assert fleet.succeeded["good"] == 16
     fleet.node.check()
     check_restarting_replica(fleet, tmp_path, random.Random(0))
