@@ -32,9 +32,8 @@ def closing_advice(view: View, remedy: str, scope: str, name: str) -> tuple[str,
     """Returns the next step for an open circuit, which begins with `remedy`, and its command."""
     if level_of(view) < levels.STREAKS:
         return f"{remedy}; successes then close the circuit", "failures"
-    return f"{remedy}; one success closes the circuit, or close it now", command_with_name(
-        f"circuit close {scope}", name
-    )
+    command = command_with_name(f"circuit close {scope}", name)
+    return f"{remedy}; one success closes the circuit, or close it once the cause is fixed", command
 
 
 def describe_pace(view: View, names: ScopeNames) -> str:
