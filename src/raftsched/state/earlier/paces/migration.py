@@ -14,6 +14,8 @@ from raftsched.state.scheduler.scopes import Scope
 from raftsched.store import keys
 from raftsched.store.queues.circuit_rows import Circuit
 
+_FIELDS = "queue", "handler", "tenant"
+
 
 def raise_level(context: ApplyContext, level: int) -> None:
     circuits, outliers, breakers = circuits_of(context), outliers_of(context), _converted_breakers(context)
@@ -30,37 +32,43 @@ def raise_level(context: ApplyContext, level: int) -> None:
 
 
 def _converted_breakers(context: ApplyContext) -> dict[int, Circuit]:
-    """Returns the open breakers as circuits of level 7, by slot. One that spans namespaces becomes several."""
+    """Returns the open breakers as circuits of level 7, by slot.
+
+    A breaker of a whole queue, handler or tenant spans namespaces. It becomes one for each namespace that may have work
+    under it. No probe would close a breaker without work, so an uncertain one expires early, unless an attempt fails.
+    """
     circuits, settings, converted = circuits_of(context), context.circuit_settings, {}
     breakers = circuits.described(circuits.open_slots())
     namespaces = _namespaces_with_work(context) if breakers else {}
     for slot, described in sorted(breakers.items()):
         old, scope = circuits.open[slot], described.scope
-        for namespace in sorted(namespaces[scope] or namespaces[Scope()]):
+        field = next(name for name in _FIELDS if getattr(scope, name))
+        certain = {scope.namespace} if scope.namespace else namespaces[field, getattr(scope, field)]
+        for namespace in sorted(certain if scope.namespace else certain | namespaces[field, 0]):
             new = Circuit(streak=max(1, old.streak), began_ms=old.opened_ms, failing_ms=old.failing_ms, is_proven=1)
-            new.most_leased, new.expires_ms = described.most_leased, old.failed_ms + settings.proven_idle_ms
+            new.expires_ms = context.now_ms + (settings.proven_idle_ms if namespace in certain else settings.idle_ms)
             streaks.probe_every(new, settings.breaker_probe_ms, context.now_ms)
             # The day in which failures cost no attempts does not begin again.
-            new.opened_ms = old.opened_ms
+            new.opened_ms, new.most_leased = old.opened_ms, described.most_leased
             converted[~scopes.packed(scope.queue, scope.tenant, scope.handler, namespace)] = new
     return converted
 
 
-def _namespaces_with_work(context: ApplyContext) -> defaultdict[Scope, set[int]]:
-    """Returns the namespaces that have ready executions or recent failures in each scope.
+def _namespaces_with_work(context: ApplyContext) -> defaultdict[tuple[str, int], set[int]]:
+    """Returns the namespaces that have ready executions or recent failures, by a field of Scope and its id.
 
-    Other namespaces must get no breaker, because no probe would close it. Failures stand for the executions in backoff,
-    and are known from the circuits of pairs. These name no queue, so `Scope()` has the namespaces of all failures.
+    The id 0 means unknown. Failures stand for the executions in backoff, and come from the circuits of pairs, which
+    name no queue. Ready executions are not counted by tenant.
     """
-    catalog, found = context.catalog, defaultdict[Scope, set[int]](set)
-    for pair in (Scope.of(slot) for slot in circuits_of(context).by_slot if slot < 0):
-        for scope in (pair, Scope(handler=pair.handler), Scope(tenant=pair.tenant), Scope()):
-            found[scope].add(pair.namespace)
+    catalog, found = context.catalog, defaultdict[tuple[str, int], set[int]](set)
+    work = [Scope.of(slot) for slot in circuits_of(context).by_slot if slot < 0]
     for queue in [*context.ready.by_queue]:
         for handler in context.ready.handlers(queue):
             context.writer.allow_preemption()
-            names = map(catalog.namespace_named, context.ready.by_namespace(queue, handler))
-            ids = {catalog.find_name(keys.NAMESPACE, name) for name in names} - {0}
-            found[Scope(queue=catalog.find_name(keys.QUEUE, queue))] |= ids
-            found[Scope(handler=catalog.find_name(keys.HANDLER, handler))] |= ids
+            lanes = Scope(queue=catalog.find_name(keys.QUEUE, queue), handler=catalog.find_name(keys.HANDLER, handler))
+            for name in map(catalog.namespace_named, context.ready.by_namespace(queue, handler)):
+                work.append(lanes._replace(namespace=catalog.find_name(keys.NAMESPACE, name)))
+    for one in work:
+        for field in _FIELDS if one.namespace else ():
+            found[field, getattr(one, field)].add(one.namespace)
     return found

@@ -115,24 +115,32 @@ def test_an_open_breaker_of_level_6_keeps_a_small_backlog_through_the_rise(
     opened_ms = {one.opened_ms for one in fleet.open if one.is_breaker}
     fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
     assert {one.opened_ms for one in fleet.open if one.is_breaker} == opened_ms != set()
-    assert len({one.scope.namespace for one in fleet.open}) == 1
     assert fleet.run(20) > 0
     assert fleet.dead == len(unrelated)
     fleet.fails = never
     fleet.run(30, lambda: fleet.succeeded["good"] == 16)
-    assert (fleet.succeeded["good"], fleet.open) == (16, [])
+    assert fleet.succeeded["good"] == 16
+    # Level 6 does not record the queue of the unrelated failure, so its namespace has a queue's breaker for a while.
+    assert len(fleet.open) == (scope == LIMIT_SCOPE_QUEUE)
+    fleet.skip(11 * 60_000)
+    fleet.node.reclaim_all()
+    assert not fleet.open
     fleet.node.check()
     check_restarting_replica(fleet, tmp_path, random.Random(0))
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_6])
-def test_a_breaker_of_level_6_goes_on_covering_a_namespace_that_has_not_failed_yet(fleet: Fleet) -> None:
-    fleet.put_limit("*", circuit_breaker=True)
+@pytest.mark.parametrize(("name", "scope"), [("*", LIMIT_SCOPE_HANDLER), ("t", LIMIT_SCOPE_TENANT)])
+def test_a_breaker_of_level_6_goes_on_covering_a_namespace_that_has_not_failed_yet(
+    fleet: Fleet, name: str, scope: int
+) -> None:
+    fleet.put_limit(name, scope, circuit_breaker=True)
     fleet.add()
     fleet.step_ms, fleet.fails = 250, always
-    fleet.send(16, tenants=[f"t{at}" for at in range(16)], max_attempts=5, max_backoff_ms=500)
+    tenants = [f"t{at}" for at in range(16)] if scope == LIMIT_SCOPE_HANDLER else ["t"]
+    fleet.send(16, tenants=tenants, max_attempts=5, max_backoff_ms=500)
     fleet.run(5)
-    fleet.send(5, namespace="late", max_attempts=2, max_backoff_ms=500)
+    fleet.send(5, namespace="late", tenants=["t"], max_attempts=2, max_backoff_ms=500)
     fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
     fleet.run(15)
     assert (len({one.scope.namespace for one in fleet.open}), fleet.dead) == (2, 0)
@@ -151,3 +159,16 @@ def test_the_rise_recalls_the_probes_whose_backoff_level_6_has_extended(fleet: F
     assert fleet.succeeded["good"] == 16
     fleet.node.check()
     check_restarting_replica(fleet, tmp_path, random.Random(0))
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_6])
+def test_a_queues_breaker_of_level_6_goes_on_covering_a_namespace_whose_jobs_are_all_in_backoff(fleet: Fleet) -> None:
+    fleet.put_limit(QUEUE, LIMIT_SCOPE_QUEUE, circuit_breaker=True)
+    fleet.add()
+    fleet.step_ms, fleet.fails = 500, always
+    fleet.send(8, namespace="late", max_attempts=2, initial_backoff_ms=10_000, max_backoff_ms=10_000)
+    fleet.send(16, max_attempts=5, max_backoff_ms=500)
+    fleet.run(4)
+    fleet.node.do(command_pb2.SetLevel(level=levels.LEVEL_7, release="0.7.0"))
+    fleet.run(20)
+    assert (len({one.scope.namespace for one in fleet.open}), fleet.dead) == (2, 0)
