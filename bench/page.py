@@ -297,7 +297,7 @@ def schedule_costs() -> str:
 def failover() -> str:
     result = read("failover.json")
     figures = {
-        "until another node leads": result["new_leader_after_kill_ms"],
+        "until another node reports that it leads": result["new_leader_after_kill_ms"],
         "until a newly due execution starts": result["first_dispatch_after_kill_ms"],
     }
     rows = [(title, f"{number(one['p50'])} ms", f"{number(one['max'])} ms") for title, one in figures.items()]
