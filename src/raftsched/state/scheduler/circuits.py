@@ -153,9 +153,9 @@ class Circuits:
             found[own] = True
         return found
 
-    def may_start(self, queue: int, handler: int, namespace: int, tenant: int) -> bool:
-        """Whether no open circuit covers a lane."""
-        return self.open.keys().isdisjoint(scopes.slots_over(queue, tenant, handler, namespace))
+    def open_over(self, queue: int, handler: int, namespace: int, tenant: int) -> tuple[int, ...]:
+        """Returns the slots of the open circuits that cover a lane."""
+        return tuple(filter(self.open.__contains__, scopes.slots_over(queue, tenant, handler, namespace)))
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's circuit admits now, or None unless it is open."""

@@ -215,3 +215,16 @@ def test_probes_keep_the_order_of_jobs_with_a_limit_of_1_behind_a_higher_limit(f
         fleet.send(1, tag, concurrency_key="account", concurrency_limit=limit)
     fleet.run(10)
     assert "".join(one.tag for one in fleet.started) == "abcd"
+
+
+def test_a_handler_gets_a_probe_behind_the_stopped_jobs_of_a_key_without_an_order(fleet: Fleet) -> None:
+    key = {"concurrency_key": "account", "concurrency_limit": 2}
+    trip(fleet, 25, "bad", max_attempts=1)
+    fleet.send(25, "bad", handler="other", max_attempts=1)
+    fleet.run(3)
+    assert len(fleet.open) == 2
+    fleet.fails = never
+    fleet.send(5, "bad", max_attempts=1, **key)
+    fleet.send(3, "good", handler="other", **key)
+    fleet.run(20)
+    assert fleet.succeeded["good"] == 3
