@@ -247,7 +247,7 @@ class ApplyContext:
         self.executions.flush()
         self.due.flush()
         if self.limits.circuits.switched:
-            self._review_keys()
+            self._follow_circuits()
         self._flush_ready()
         self._ready_blocks.flush(self.executions.statuses)
         if self.accounts.table:
@@ -258,9 +258,10 @@ class ApplyContext:
         if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
             self._end_round_robin()
 
-    def _review_keys(self) -> None:
-        """Lets the concurrency keys follow the circuits that have opened or closed."""
+    def _follow_circuits(self) -> None:
+        """Lets the throttles and the concurrency keys follow the circuits that have opened or closed."""
         circuits, key_queues = self.limits.circuits, [ready.key_queues for ready in self.ready_queues()]
+        self.limits_eased(circuits.displaced())
         shared = [key for one in key_queues if one for key in one.affected(circuits.are_switched)]
         for one in key_queues:
             one.review(shared)

@@ -153,9 +153,18 @@ class Circuits:
             found[own] = True
         return found
 
-    def open_over(self, queue: int, handler: int, namespace: int, tenant: int) -> tuple[int, ...]:
-        """Returns the slots of the open circuits that cover a lane."""
-        return tuple(filter(self.open.__contains__, scopes.slots_over(queue, tenant, handler, namespace)))
+    def governing(self, columns: Columns) -> list[tuple[int, Ints]]:
+        """Returns the slots of the open circuits that govern any of the items (scopes.py), with their positions."""
+        ids, slots = scopes.governors(self.open, self.kinds, columns)
+        return [(slots[one], own) for one, own in arrays.positions_by_value(ids) if one]
+
+    def governor(self, queue: int, handler: int, namespace: int, tenant: int) -> int:
+        return scopes.governor(self.open, queue, tenant, handler, namespace)
+
+    def displaced(self) -> list[int]:
+        """Returns the open circuits that may have lost lanes to one in `switched`. A pair's circuit takes none."""
+        kinds = {scopes.kind_of(slot) for slot in self.switched if slot in self.open}
+        return [*self.open] if kinds - {scopes.OF_PAIR} else []
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's circuit admits now, or None unless it is open."""
@@ -171,7 +180,7 @@ class Circuits:
 
     def charge(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
         """Takes the tokens of leased executions, or with the sign -1 refunds them. Returns the circuits' slots."""
-        counts = {slot: sign * len(own) for slot, own in self.covering(profiles.__getitem__, self.open)}
+        counts = {slot: sign * len(own) for slot, own in self.governing(profiles.__getitem__)}
         for slot, count in counts.items():
             self.open[slot].turn += max(0, count)
             self.add_tokens(slot, -count, now_ms)

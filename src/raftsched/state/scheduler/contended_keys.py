@@ -12,11 +12,7 @@ import numpy as np
 
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.key_queues import KeyQueues
-from raftsched.state.scheduler.limits import (
-    Allowance,
-    key_slot,
-    lane_slots,
-)
+from raftsched.state.scheduler.limits import Allowance, key_slot
 from raftsched.state.scheduler.reservations import Reservations
 from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.state.scheduler.shares.competitors import Lanes
@@ -57,7 +53,9 @@ class KeyedWinners:
         The caller must have subtracted all other executions of the pass from the allowance.
         """
         waiters = self._key_queues.admitted(self.contended)
-        has_room = [all(map(self._allowance.left, lane_slots(*one))) for one in waiters[_LIMITED].tolist()]
+        has_room = [
+            all(map(self._allowance.left, self._allowance.slots_for(*one))) for one in waiters[_LIMITED].tolist()
+        ]
         is_own = can_run(waiters)
         competes = is_own.copy()
         if self._reservations and not is_own.all():
@@ -77,7 +75,7 @@ class KeyedWinners:
         lanes = Lanes(queue, rank, tenant, ones, handler, namespace, sizes, oldest, fifo, np.empty(len(key), object))
         counts = division.among(ledger, lanes, ones, wanted)
         for at in counts.nonzero()[0].tolist():
-            slots = lane_slots(*waiters[_LIMITED].item(at))
+            slots = self._allowance.slots_for(*waiters[_LIMITED].item(at))
             counts[at] = all(map(self._allowance.left, slots)) and self._take(*waiters[_TERMS].item(at))
             for slot in slots if counts[at] and is_own[at] else ():
                 self._allowance.spend(slot, 1)

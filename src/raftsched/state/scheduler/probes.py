@@ -30,7 +30,7 @@ from raftsched.state.scheduler.candidates import Window
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.key_queues import WAITER_BYTES
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, Entries
-from raftsched.state.scheduler.limits import key_slot, lane_slots
+from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.scopes import Scope
 from raftsched.state.scheduler.selection import Selection, Taker
 from raftsched.state.scheduler.source import Source
@@ -66,12 +66,8 @@ class Probes:
         if self._taker.ejection:
             self._exchange(records, Scope(), self._taker.ejection)
             return
-        is_done = np.zeros(len(records), np.bool_)
-        # The widest circuit has the most to choose from.
-        for slot, own in reversed([*circuits.covering(lambda name: arrays.ints(records[name]), circuits.open)]):
-            if len(left := own[~is_done[own]][:_MOST_EXCHANGED]):
-                self._exchange(records.take(left), Scope.of(slot), circuits.open[slot])
-            is_done[own] = True
+        for slot, own in circuits.governing(lambda name: arrays.ints(records[name])):
+            self._exchange(records.take(own[:_MOST_EXCHANGED]), Scope.of(slot), circuits.open[slot])
 
     def _exchange(self, selected: Records, scope: Scope, circuit: Circuit) -> None:
         source, left, turn = self._source, len(selected), circuit.turn
@@ -158,11 +154,11 @@ class Probes:
         key, limit, rate = record[_KEY].item()
         if key and self._allowance.key_left(key, limit & ~LANE_FLAGS, rate_of(rate) if rate else None) <= 0:
             return False
-        return all(self._allowance.left(slot) > 0 for slot in lane_slots(*record[_LANE].item()))
+        return all(self._allowance.left(slot) > 0 for slot in self._allowance.slots_for(*record[_LANE].item()))
 
     def _spend(self, record: Records, count: int) -> None:
         key, _, rate = record[_KEY].item()
-        for slot in (*lane_slots(*record[_LANE].item()), *([key_slot(key)] if key else ())):
+        for slot in (*self._allowance.slots_for(*record[_LANE].item()), *([key_slot(key)] if key else ())):
             self._allowance.spend(slot, count)
         if rate:
             self._allowance.take_tokens(key, rate_of(rate), count)

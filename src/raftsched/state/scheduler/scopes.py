@@ -2,10 +2,15 @@
 
 A scope lies within one namespace, and has a handler, a handler and a tenant, a tenant, or a queue. Its slot is the
 complement of the packed ids, with 0 for the names that it lacks. So it is negative, and equals no limit's slot.
+
+Scopes overlap, but only one open circuit *governs* a lane, and only that one's tokens count for it. A lane that needed
+two tokens at once would starve, because other lanes take each of them as soon as it appears.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import NamedTuple
+
+import numpy as np
 
 from raftsched.state.scheduler.shares.ledgers import hashed
 from raftsched.store import arrays
@@ -18,6 +23,9 @@ _QUEUE, _NAMESPACE, _HANDLER, _TENANT = _ID << 96, _ID << 64, _ID << 32, _ID
 OF_PAIR, OF_HANDLER = _NAMESPACE | _HANDLER | _TENANT, _NAMESPACE | _HANDLER
 OF_TENANT, OF_QUEUE = _NAMESPACE | _TENANT, _NAMESPACE | _QUEUE
 KINDS = OF_PAIR, OF_HANDLER, OF_TENANT, OF_QUEUE
+# The first open circuit in this order governs a lane. The kinds without a tenant lead, since there can be thousands of
+# the others, whose probes would add up.
+_PRECEDENCE = OF_QUEUE, OF_HANDLER, OF_TENANT, OF_PAIR
 
 # Returns the ids under "queue", "namespace", "handler" or "tenant" for some executions or lanes.
 Columns = Callable[[str], Ints]
@@ -64,17 +72,32 @@ def slots_over(queue: int, tenant: int, handler: int, namespace: int) -> tuple[i
     return ~(names & OF_PAIR), ~(names & OF_HANDLER), ~(names & OF_TENANT), ~(names & OF_QUEUE)
 
 
+def governor(open_slots: Container[int], queue: int, tenant: int, handler: int, namespace: int) -> int:
+    """Returns the slot of the open circuit that governs a lane, or 0."""
+    names = packed(queue, tenant, handler, namespace)
+    for kind in _PRECEDENCE:
+        if (slot := ~(names & kind)) in open_slots:
+            return slot
+    return 0
+
+
+def governors(open_slots: Container[int], kinds: Container[int], columns: Columns) -> tuple[Ints, dict[int, int]]:
+    """Returns each item's `governor` as in `ids_of`, or 0, and the slots by these ids. Searches only `kinds`."""
+    found, slots = np.zeros(len(columns("namespace")), np.int64), {0: 0}
+    for kind in filter(kinds.__contains__, reversed(_PRECEDENCE)):
+        samples = arrays.last_positions(ids := ids_of(kind, columns))
+        each = zip(ids[samples].tolist(), slots_at(kind, columns, samples), strict=True)
+        if opened := {one: slot for one, slot in each if slot in open_slots}:
+            found = np.where(arrays.is_among(ids, arrays.ints(sorted(opened))), ids, found)
+            slots |= opened
+    return found, slots
+
+
 def ids_of(kind: int, columns: Columns) -> Ints:
     """Returns a 64-bit hash of each item's scope of this kind, because slots do not fit into an array."""
     high = columns("namespace") | columns("queue") << 32 if kind & _QUEUE else columns("namespace")
     low = (columns("handler") << 32 if kind & _HANDLER else 0) | (columns("tenant") if kind & _TENANT else 0)
     return hashed(high) + low
-
-
-def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
-    """Returns the slot for each distinct result of `ids_of`."""
-    samples = arrays.last_positions(ids)
-    return dict(zip(ids[samples].tolist(), slots_at(kind, columns, samples), strict=True))
 
 
 def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:

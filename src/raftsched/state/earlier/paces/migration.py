@@ -43,8 +43,11 @@ def _converted_breakers(context: ApplyContext) -> dict[int, Circuit]:
     for slot, described in sorted(breakers.items()):
         old, scope = circuits.open[slot], described.scope
         field = next(name for name in _FIELDS if getattr(scope, name))
-        certain = {scope.namespace} if scope.namespace else namespaces[field, getattr(scope, field)]
-        for namespace in sorted(certain if scope.namespace else certain | namespaces[field, 0]):
+        if scope.namespace:
+            certain, uncertain = {scope.namespace}, set[int]()
+        else:
+            certain, uncertain = namespaces[field, getattr(scope, field)], namespaces[field, 0]
+        for namespace in sorted(certain | uncertain):
             new = Circuit(streak=max(1, old.streak), began_ms=old.opened_ms, failing_ms=old.failing_ms, is_proven=1)
             new.expires_ms = context.now_ms + (settings.proven_idle_ms if namespace in certain else settings.idle_ms)
             streaks.probe_every(new, settings.breaker_probe_ms, context.now_ms)

@@ -95,9 +95,12 @@ def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
     """
     if not ((circuits := context.limits.circuits).open and ended):
         return
-    for slot, own in [*circuits.covering(context.catalog.columns(ended["profile"]).__getitem__, circuits.open)]:
-        probes = int(np.count_nonzero(ended["leased_ms"][own] > circuits.open[slot].opened_ms))
-        if probes and not circuits.open[slot].is_proven:
+    columns, is_under_breaker = context.catalog.columns(ended["profile"]).__getitem__, np.zeros(len(ended), np.bool_)
+    for slot, own in circuits.covering(columns, circuits.open):
+        is_under_breaker[own] |= bool(circuits.open[slot].is_proven)
+    for slot, own in circuits.governing(columns):
+        is_probe = ended["leased_ms"][own] > circuits.open[slot].opened_ms
+        if probes := int(np.count_nonzero(is_probe & ~is_under_breaker[own])):
             circuits.add_tokens(slot, probes, context.now_ms)
             context.limits_eased([slot])
 

@@ -143,7 +143,7 @@ def _may_probe(context: ApplyContext, handlers: HandlerSet, is_proven: bool, fou
     has_attempts = found["failures"] + 1 < [one.message.max_attempts for one in columns.settings()]
     is_fit: Mask = (found["failures"] == 0) | (has_attempts & (not is_proven))
     is_fit &= (found.payload_bytes <= SMALL_PAYLOAD_MAX_BYTES) | handlers.takes_large
-    for slot, own in circuits.covering(columns.__getitem__, circuits.open):
+    for slot, own in circuits.governing(columns.__getitem__):
         is_fit[own] &= content_at(circuits.open[slot], context.now_ms - _UNCLAIMED_MS) >= EXECUTION
     return is_fit
 

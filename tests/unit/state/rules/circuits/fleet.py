@@ -1,8 +1,11 @@
 """A real state machine with a lease planner for each node, and workers that act in virtual time."""
 
+import random
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftsched.dispatch.lease_planner import LeasePlanner
@@ -181,3 +184,12 @@ class Fleet:
         due_ms = self.node.machine.next_due_ms(range(keys.SHARDS))
         fire = [command_pb2.Fire(shards=range(keys.SHARDS), limit=4_000)] if due_ms and due_ms <= now_ms else []
         self.node.batch(*[report for report in (ack, fail, renew) if report.ByteSize()], *fire)
+
+
+def check_restarting_replica(fleet: Fleet, tmp_path: Path, rng: random.Random) -> None:
+    with closing((twin := Node(tmp_path / "twin", node_id=2, level=fleet.node.first_level)).machine):
+        for entry in fleet.node.entries:
+            twin.apply(entry)
+            if rng.random() < 0.15:
+                twin.drop_memory()
+        assert twin.machine.digest == fleet.node.machine.digest

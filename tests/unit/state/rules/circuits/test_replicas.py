@@ -1,7 +1,6 @@
 """Circuits decide alike on a replica that restarts often, and across the rise from level 6."""
 
 import random
-from contextlib import closing
 from itertools import takewhile
 from pathlib import Path
 
@@ -12,17 +11,8 @@ from raftsched.model import levels
 from raftsched.state.scheduler import probes
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.soak import seeds
-from tests.unit.state.rules.circuits.fleet import Fleet, always, never
-from tests.unit.state.support.machines import QUEUE, Node
-
-
-def check_restarting_replica(fleet: Fleet, tmp_path: Path, rng: random.Random) -> None:
-    with closing((twin := Node(tmp_path / "twin", node_id=2, level=fleet.node.first_level)).machine):
-        for entry in fleet.node.entries:
-            twin.apply(entry)
-            if rng.random() < 0.15:
-                twin.drop_memory()
-        assert twin.machine.digest == fleet.node.machine.digest
+from tests.unit.state.rules.circuits.fleet import Fleet, always, check_restarting_replica, never
+from tests.unit.state.support.machines import QUEUE
 
 
 @pytest.mark.suite("long")
