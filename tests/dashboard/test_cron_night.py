@@ -1,5 +1,6 @@
 """Ten hosts run sixty ordinary crontab lines. The three real faults among them head the Overview, and alert once."""
 
+import json
 import sys
 from collections import Counter
 from collections.abc import Iterator
@@ -66,7 +67,8 @@ def test_a_failed_dump_a_dead_host_and_a_full_disk_come_first(
         crontab.write_text(f"{HARMLESS_LINES}# name: backup\n* * * * * {BROKEN_BACKUPS.get(host, BACKUP)}\n")
         cli.text("crontab", "import", str(crontab), f"--queue={host}", "--user-format", "--tz=UTC", "--require-host")
     shop.cluster.workers.pop(DEAD_HOST).kill()
-    assert len(cli.document("hosts")["jobs"]) == 60
+    # If a minute has ended during the imports, some lines have already failed, and the command exits with 1.
+    assert len(json.loads(cli.run("--json", "hosts").stdout)["jobs"]) == 60
 
     def has_failed_thrice() -> bool:
         return len(shop.get("jobs/files1%2Fbackup/executions?statuses=DEAD_LETTER")["items"]) >= 3
