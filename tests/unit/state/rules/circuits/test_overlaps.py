@@ -1,4 +1,4 @@
-"""Of several open circuits over a job, one governs it, so the job needs only that one's probe."""
+"""Of several open circuits over a job, one governs it, whose probes must reach it beside any bad jobs."""
 
 import random
 from itertools import permutations
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
-from tests.unit.state.rules.circuits.fleet import Fleet, check_restarting_replica
+from tests.unit.state.rules.circuits.fleet import Fleet, always, check_restarting_replica, never
 from tests.unit.state.support.machines import QUEUE
 
 SCOPES = {"queue": LIMIT_SCOPE_QUEUE, "handler": LIMIT_SCOPE_HANDLER, "tenant": LIMIT_SCOPE_TENANT}
@@ -80,3 +80,31 @@ def test_a_pace_does_not_replace_the_snoozed_probes_of_a_tenant_whose_breaker_is
     assert sorted(one.is_breaker for one in fleet.open) == [False, True]
     fleet.failure = {"snooze": True, "retry_after_ms": 1_000}
     assert 0 < fleet.run(5) <= 5
+
+
+@pytest.mark.parametrize(
+    ("limit", "dead"),
+    [
+        (("*", LIMIT_SCOPE_HANDLER), {"tenant": "dead"}),
+        (("dead", LIMIT_SCOPE_TENANT), {"tenant": "dead"}),
+        ((QUEUE, LIMIT_SCOPE_QUEUE), {"tenant": "dead"}),
+        ((QUEUE, LIMIT_SCOPE_QUEUE), {"tenant": "a", "handler": "other"}),
+        ((QUEUE, LIMIT_SCOPE_QUEUE), {"tenant": "a", "concurrency_key": "dead", "concurrency_limit": 5}),
+    ],
+    ids=["handler's breaker", "pace", "another tenant", "another handler", "another key"],
+)
+def test_an_untried_backlog_of_bad_jobs_leaves_probes_to_good_ones_that_have_failed(
+    fleet: Fleet, limit: tuple[str, int], dead: dict[str, object]
+) -> None:
+    fleet.add(slots=10)
+    fleet.step_ms, fleet.fails = 500, always
+    fleet.put_limit(*limit, circuit_breaker=True)
+    # The oldest job gets every third probe.
+    fleet.send(1, "bad", max_attempts=100, max_backoff_ms=500, **dead)
+    fleet.send(6, "good", tenants=["a", "b"], max_attempts=100, max_backoff_ms=500)
+    fleet.send(300, "bad", max_attempts=100, **dead)
+    fleet.run(40)
+    assert len({one.job for one in fleet.starts("good")}) == 6
+    fleet.fails = never
+    fleet.run(45, lambda: fleet.succeeded["good"])
+    assert fleet.succeeded["good"]
