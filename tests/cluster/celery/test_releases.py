@@ -10,7 +10,7 @@ import pytest
 from kombu import Exchange, Queue
 
 from raftsched.celery.refusals import SUPPORTED_RELEASES
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import _NEWEST_CALLS, InvalidField
 from raftsched.model.levels import HIGHEST
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.processes import ROOT
@@ -61,7 +61,8 @@ def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
         until(lambda: not refused.alive)
         assert refused.exit_code
         # A new node names the level's release. Of an earlier node, the client knows only that it lacks a call.
-        assert any(f"needs raftsched {release} or later on" in refused.tail(1_000) for release in ("0.5.0", "0.6.0"))
+        needed = "0.5.0", _NEWEST_CALLS
+        assert any(f"needs raftsched {release} or later on" in refused.tail(1_000) for release in needed)
 
         cluster.replace(2, NEW)
         cluster.replace(3, NEW)
