@@ -17,7 +17,7 @@ from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
 from raftsched.state.scheduler.limits import Allowance, tenant_slot
 from raftsched.state.scheduler.ring import order_after
-from raftsched.state.scheduler.scopes import OF_PAIR, OF_TENANT, Scope, governor
+from raftsched.state.scheduler.scopes import OF_PAIR, OF_TENANT, Scope
 from raftsched.state.scheduler.shares.competitors import Lanes
 from raftsched.state.scheduler.shares.rule import ordered
 from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
@@ -146,19 +146,19 @@ class Window:
     def _throttle_circuits(self) -> None:
         ready, allowance = self.ready, self._allowance
         for number, group in ready.groups.items():
-            slot = governor(allowance.circuits.open, ready.queue, 0, group.handler_id, group.namespace_id)
-            if slot and not allowance.left(slot):
-                ready.throttled_groups.add(group)
-                self._wait(slot, (ready.unthrottle_group, number))
+            for slot in allowance.governors(ready.queue, 0, group.handler_id, group.namespace_id):
+                if not allowance.left(slot):
+                    ready.throttled_groups.add(group)
+                    self._wait(slot, (ready.unthrottle_group, number))
 
     def _throttle_tenants_circuits(self, queue: TenantQueue) -> None:
         ready, allowance = self.ready, self._allowance
         for lane in queue.lanes:
             group = ready.groups[lane >> KEY_BITS]
-            slot = governor(allowance.circuits.open, ready.queue, queue.tenant, group.handler_id, group.namespace_id)
-            if slot and Scope.of(slot).tenant and queue.is_open(lane) and not allowance.left(slot):
-                ready.throttle_lane(queue, lane)
-                self._wait(slot, (ready.unthrottle_lane_of, lane | queue.tenant))
+            for slot in allowance.governors(ready.queue, queue.tenant, group.handler_id, group.namespace_id):
+                if Scope.of(slot).tenant and queue.is_open(lane) and not allowance.left(slot):
+                    ready.throttle_lane(queue, lane)
+                    self._wait(slot, (ready.unthrottle_lane_of, lane | queue.tenant))
 
     @cached_property
     def _unbarred(self) -> set[int]:

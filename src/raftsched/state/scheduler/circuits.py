@@ -4,6 +4,7 @@ rules/circuits/ decides when they open and close. A lease takes a token, and pro
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
+from functools import cache
 from heapq import nsmallest
 from itertools import pairwise
 from typing import NamedTuple
@@ -61,9 +62,11 @@ class Circuits:
         # By slot: all circuits, and the open ones.
         self.by_slot: dict[int, Circuit] = {}
         self.open: dict[int, Circuit] = {}
+        # The slots of the open circuits that are breakers.
+        self.breakers: set[int] = set()
         # The number of circuits by the kind of their scope. Holds no zeros.
         self.kinds: dict[int, int] = {}
-        # The slots that the current command has opened or closed. `ApplyContext.flush` empties it.
+        # The slots that the current command has opened, closed or made breakers. `ApplyContext.flush` empties it.
         self.switched: set[int] = set()
         # No circuit expires before this time. It may differ between replicas, and only saves searches.
         self._earliest_ms = 0
@@ -81,13 +84,16 @@ class Circuits:
         self.wary_until_ms = max(self.wary_until_ms, circuit.wary_until_ms)
         if not circuit.opened_ms:
             self._close(slot)
-        elif slot not in self.open:
+        elif slot not in (self.breakers if circuit.is_proven else self.open):
             self.open[slot] = circuit
+            if circuit.is_proven:
+                self.breakers.add(slot)
             self._limited.add(slot)
             self.switched.add(slot)
 
     def _close(self, slot: int) -> None:
         if self.open.pop(slot, None):
+            self.breakers.discard(slot)
             self._limited.remove(slot)
             self.switched.add(slot)
 
@@ -146,6 +152,18 @@ class Circuits:
                 if slot in wanted:
                     yield slot, order[start:stop]
 
+    def governing(self, columns: Columns) -> Iterator[tuple[int, Ints]]:
+        """Like `covering` for the open circuits, but only with the items that each governs (scopes.py)."""
+        ids_of = cache(lambda kind: scopes.governing_ids(self.breakers, kind, columns))
+        for slot, own in self.covering(columns, self.open):
+            if len(governed := own[ids_of(scopes.kind_of(slot))[own] != 0]):
+                yield slot, governed
+
+    def displaced(self) -> list[int]:
+        """Returns the open circuits that a breaker in `switched` may have begun to override."""
+        kinds = {*map(scopes.kind_of, self.switched & self.breakers)}
+        return [*self.open] if kinds - {scopes.OF_PAIR} else []
+
     def are_switched(self, records: Records) -> Mask:
         """Returns which READY records are under a circuit in `switched`."""
         found = np.zeros(len(records), np.bool_)
@@ -153,18 +171,9 @@ class Circuits:
             found[own] = True
         return found
 
-    def governing(self, columns: Columns) -> list[tuple[int, Ints]]:
-        """Returns the slots of the open circuits that govern any of the items (scopes.py), with their positions."""
-        ids, slots = scopes.governors(self.open, self.kinds, columns)
-        return [(slots[one], own) for one, own in arrays.positions_by_value(ids) if one]
-
-    def governor(self, queue: int, handler: int, namespace: int, tenant: int) -> int:
-        return scopes.governor(self.open, queue, tenant, handler, namespace)
-
-    def displaced(self) -> list[int]:
-        """Returns the open circuits that may have lost lanes to one in `switched`. A pair's circuit takes none."""
-        kinds = {scopes.kind_of(slot) for slot in self.switched if slot in self.open}
-        return [*self.open] if kinds - {scopes.OF_PAIR} else []
+    def open_over(self, queue: int, handler: int, namespace: int, tenant: int) -> tuple[int, ...]:
+        """Returns the slots of the open circuits that govern a lane."""
+        return scopes.governors(self.open, self.breakers, queue, tenant, handler, namespace)
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's circuit admits now, or None unless it is open."""

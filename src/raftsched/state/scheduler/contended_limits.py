@@ -127,16 +127,13 @@ class LimitedLanes:
         return [(division, own)]
 
     def _find_scopes(self) -> Iterator[_Scope]:
-        if self._allowance.circuits.open:
-            _, slots = self._governors(self._lanes)
-            yield from self._scope(Resource.RATE, lambda lanes: self._governors(lanes)[0], slots.__getitem__)
+        circuits, columns = self._allowance.circuits, partial(getattr, self._lanes)
+        for kind in filter(circuits.kinds.__contains__, scopes.KINDS) if circuits.open else ():
+            slots = scopes.slots_by_id(kind, columns, scopes.ids_of(kind, columns)) | {0: 0}
+            yield from self._scope(Resource.RATE, partial(_circuit_ids, circuits.breakers, kind), slots.__getitem__)
         yield from self._scope(Resource.HANDLER, attrgetter("handler"), handler_slot)
         yield from self._scope(Resource.TENANT, attrgetter("tenant"), tenant_slot)
         yield from self._scope(Resource.QUEUE, attrgetter("queue"), queue_slot)
-
-    def _governors(self, lanes: Lanes) -> tuple[Ints, dict[int, int]]:
-        circuits = self._allowance.circuits
-        return scopes.governors(circuits.open, circuits.kinds, partial(getattr, lanes))
 
     def _scope(
         self, resource: Resource, ids_of: Callable[[Lanes], Ints], slot_of: Callable[[int], int]
@@ -149,3 +146,7 @@ class LimitedLanes:
             (lanes,) = arrays.is_among(ids, arrays.ints(limited)).nonzero()
             lanes, capacity = lanes[ids[lanes].argsort(kind="stable")], arrays.ints([*map(allowance.left, slots)])
             yield _Scope(resource, arrays.ints(limited), slots, capacity, lanes, runs_of(ids[lanes])[1], ids_of)
+
+
+def _circuit_ids(breakers: set[int], kind: int, lanes: Lanes) -> Ints:
+    return scopes.governing_ids(breakers, kind, partial(getattr, lanes))

@@ -6,7 +6,7 @@ handler gets the same share with a million keys as with none.
 
 An execution under an open circuit (circuits.py) is *stopped*. It keeps no place, like one in a backoff: the key also
 admits the waiters behind it that are not stopped, among its first _MOST_ADMITTED. Unless its limit is 1, it also
-admits the first waiter of each other circuit, which would otherwise have no probe. With a limit of 1, that probe could
+admits the first waiter under other circuits, which would otherwise have no probe. With a limit of 1, that probe could
 close its circuit first, and so reverse an order on which the jobs rely.
 
 Suspects and borrowers have their own ready queues (suspects.py), and so their own parts of a key queue. The parts are
@@ -40,9 +40,8 @@ _SHORT_BYTES = 64 * WAITER_BYTES
 
 # Returns how many more executions a key admits, given the key, and the queue, limit and rate of its first execution.
 Capacity = Callable[[int, int, int, int], int]
-# Given a waiter's queue, handler, namespace and tenant, returns the circuit that governs it (scopes.py), or 0.
-# None if no circuit is open.
-Governor = Callable[[int, int, int, int], int] | None
+# Given a waiter's queue, handler, namespace and tenant, returns the circuits that stop it. None if no circuit is open.
+OpenOver = Callable[[int, int, int, int], tuple[int, ...]] | None
 
 
 class KeyQueues:
@@ -129,7 +128,7 @@ class KeyQueues:
         return bool(self._changed)
 
     def admit(
-        self, capacity: Capacity, newest_popped: Mapping[int, int], governor: Governor, *, overtakes: bool
+        self, capacity: Capacity, newest_popped: Mapping[int, int], open_over: OpenOver, *, overtakes: bool
     ) -> tuple[Records, Records]:
         """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now.
 
@@ -153,7 +152,7 @@ class KeyQueues:
                     del queues[key]
                     continue
                 others = [part for peer in elsewhere if (part := peer.get(key))] if elsewhere else ()
-                count = _count_admitted(key, waiters, others, capacity, governor)
+                count = _count_admitted(key, waiters, others, capacity, open_over)
                 if count < size:
                     admitted[key] = count
                 after.append(waiters[: count * WAITER_BYTES])
@@ -309,16 +308,16 @@ def _without_overlap(before: bytes, after: lanes.Entries) -> tuple[bytes, lanes.
 
 
 def _count_admitted(
-    key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity, governor: Governor
+    key: int, waiters: lanes.Entries, others: Sequence[lanes.Entries], capacity: Capacity, open_over: OpenOver
 ) -> int:
     """Returns how many of the waiters have a place. `others` has the other parts of their key queue."""
     queue, limit, rate = _TERMS.unpack_from(waiters)
     if others:
         _, limit, rate = _TERMS.unpack_from(min(waiters, *others))
     size = max(0, min(_MOST_ADMITTED, capacity(key, queue, limit & ~LANE_FLAGS, rate))) * WAITER_BYTES
-    if governor and size and (others or size < len(waiters)):
+    if open_over and size and (others or size < len(waiters)):
         lanes_of = _LANE.iter_unpack(_leading([waiters, *others], _MOST_ADMITTED * WAITER_BYTES))
-        circuits, is_ordered = starmap(governor, lanes_of), limit & ~LANE_FLAGS == 1
+        circuits, is_ordered = starmap(open_over, lanes_of), limit & ~LANE_FLAGS == 1
         size = max(size, _count_past_stopped(circuits, size // WAITER_BYTES, is_ordered=is_ordered) * WAITER_BYTES)
     leading = _leading([waiters, *others], size) if others else bytes(waiters[:size])
     count = _count_alike(leading) if len(leading) > WAITER_BYTES else len(leading) // WAITER_BYTES
@@ -327,17 +326,17 @@ def _count_admitted(
     return int(np.count_nonzero(_unpack([waiters[:size]])["execution"] <= _unpack([leading])["execution"][count - 1]))
 
 
-def _count_past_stopped(circuits: Iterable[int], places: int, *, is_ordered: bool) -> int:
+def _count_past_stopped(circuits_of_each: Iterable[tuple[int, ...]], places: int, *, is_ordered: bool) -> int:
     """Returns how many leading waiters it takes to fill the places, and to offer each circuit on the way a probe."""
-    count, seen = 0, set[int]()
-    for position, circuit in enumerate(circuits, 1):
-        if not circuit:
+    count, seen = 0, set[tuple[int, ...]]()
+    for position, circuits in enumerate(circuits_of_each, 1):
+        if not circuits:
             count, places = position, places - 1
             if not places:
                 break
-        elif not is_ordered and circuit not in seen:
+        elif not is_ordered and circuits not in seen:
             count = position
-            seen.add(circuit)
+            seen.add(circuits)
     return count
 
 

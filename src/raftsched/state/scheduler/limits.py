@@ -24,7 +24,7 @@ from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
 from raftsched.state.scheduler.circuits import Circuits
-from raftsched.state.scheduler.scopes import Scope, governor, slots_over
+from raftsched.state.scheduler.scopes import Scope, governors, slots_over
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.jobs import key_holders
@@ -480,11 +480,12 @@ class Allowance:
             capacity = self._capacities[slot] = _UNLIMITED if capacity is None else capacity
         return capacity - self.spent.get(slot, 0)
 
+    def governors(self, queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, ...]:
+        return governors(self.circuits.open, self.circuits.breakers, queue, tenant, handler, namespace)
+
     def slots_for(self, queue: int, tenant: int, handler: int, namespace: int) -> tuple[int, ...]:
-        """Returns the slots that must admit an execution of a lane: its limits, and the circuit that governs it."""
-        slots = _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
-        circuit = governor(self.circuits.open, queue, tenant, handler, namespace)
-        return (circuit, *slots) if circuit else slots
+        """Returns the slots that must admit an execution of a lane: the circuits that govern it, and its limits."""
+        return *self.governors(queue, tenant, handler, namespace), _HANDLER | handler, _TENANT | tenant, _QUEUE | queue
 
     def is_bound_by_concurrency(self, slot: int) -> bool:
         """Whether a concurrency limit, and not a rate, decides the result of `left`."""

@@ -7,11 +7,13 @@ job that keeps the circuit open. So that execution is exchanged for one of these
 2. One of a series that spreads evenly over the tenants, and over the backlog of each.
 3. The oldest. Jobs that always need several attempts would otherwise never get to succeed.
 
-The first two turns prefer executions that have failed least, or under a breaker longest ago, and those whose previous
-run, if any, has succeeded. The second compares failures only within one lane and concurrency key. The untried backlog
-of a dead host would otherwise take every probe from healthy jobs that have failed once. It also prefers the *sources*
-that are not in the streak, so that fifty dead hosts do not hide a healthy one. A source is a tenant with a concurrency
-key, if any.
+The first two turns prefer executions that have failed least, or under a breaker longest ago, and then those whose
+previous run, if any, has succeeded. The second also prefers the *sources* that are not in the streak, so that fifty
+dead hosts do not hide a healthy one. A source is a tenant with a concurrency key, if any.
+
+Under a breaker, the second turn first picks a lane and a concurrency key, and compares failures only there. The untried
+backlog of a dead host would otherwise take every probe from healthy jobs that have failed once. Other circuits must not
+do that, because their probes would use up the attempts of the jobs in short lanes.
 
 A probe obeys all limits and keys. It may overtake in a FIFO lane, but under a concurrency key with a limit of 1 it
 overtakes only executions that have failed, or that this lease cannot take.
@@ -68,8 +70,12 @@ class Probes:
         if self._taker.ejection:
             self._exchange(records, Scope(), self._taker.ejection)
             return
-        for slot, own in circuits.governing(lambda name: arrays.ints(records[name])):
-            self._exchange(records.take(own[:_MOST_EXCHANGED]), Scope.of(slot), circuits.open[slot])
+        is_done = np.zeros(len(records), np.bool_)
+        # The widest circuit has the most to choose from.
+        for slot, own in reversed([*circuits.governing(lambda name: arrays.ints(records[name]))]):
+            if len(left := own[~is_done[own]][:_MOST_EXCHANGED]):
+                self._exchange(records.take(left), Scope.of(slot), circuits.open[slot])
+            is_done[own] = True
 
     def _exchange(self, selected: Records, scope: Scope, circuit: Circuit) -> None:
         source, left, turn = self._source, len(selected), circuit.turn
@@ -80,8 +86,11 @@ class Probes:
             turn += 1
         failed = set(circuit.sources if turn % len(_TURNS) == _SPREAD else ())
         untried, found = self._lanes(scope, turn, failed)
-        sample = [*_sample(found, ENTRY_BYTES, turn), *_sample(untried, ENTRY_BYTES, turn)]
-        ranked = partial(self._ranked, turn=turn, is_breaker=bool(circuit.is_proven) and not self._taker.ejection)
+        is_breaker = bool(circuit.is_proven) and not self._taker.ejection
+        # The order of the sample decides among equals. A breaker's must begin with the lane whose turn it is.
+        sampled = (found, untried) if is_breaker else (untried, found)
+        sample = [one for own in sampled for one in _sample(own, ENTRY_BYTES, turn)]
+        ranked = partial(self._ranked, turn=turn, is_breaker=is_breaker)
         candidates, taken = ranked([*sample, *selected["execution"].tolist()], failed), set[int]()
         for at in range(len(candidates)):
             if left and (record := candidates[at : at + 1])["execution"].item() not in taken and self._fits(record):
@@ -121,10 +130,7 @@ class Probes:
         return untried, found
 
     def _ranked(self, ids: list[int], failed: set[int], *, turn: int, is_breaker: bool) -> Records:
-        """Returns the READY records of the executions, the best probe first. Equals keep their order.
-
-        Only the second turn gives `failed`, the sources in the streak. Lanes and keys then keep their order too.
-        """
+        """Returns the READY records of the executions, the best probe first. Equals keep their order."""
         found = self._source.accounts.read(arrays.ints([*dict.fromkeys(ids)]))
         records = self._source.read_records(found.ids)
         is_unfit = (found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES) & (not self._handlers.takes_large)
@@ -133,14 +139,14 @@ class Probes:
         if turn % len(_TURNS) == _OLDEST:
             return records.take(np.lexsort((found.ids, is_unfit)))
         has_failed = np.isin(self._source.statuses(found["previous"]), (0, ExecutionState.SUCCEEDED), invert=True)
+        has_failed |= np.array([source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()])
+        if is_breaker and failed:
+            places, firsts = records[[*_LANE, "rank", "concurrency_key"]].tolist(), dict[tuple[int, ...], int]()
+            order = arrays.ints([firsts.setdefault(place, at) for at, place in enumerate(places)])
+            return records.take(np.lexsort((found["leased_ms"], order, has_failed, is_unfit)))
         # A breaker's probes fail without being counted. By that count, a bad job could stay ahead for the whole day.
-        history = (found["leased_ms"],) if is_breaker else (found["leased_ms"], found["failures"])
-        if not failed:
-            return records.take(np.lexsort((has_failed, *history, is_unfit)))
-        has_failed |= [source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()]
-        places, firsts = records[[*_LANE, "rank", "concurrency_key"]].tolist(), dict[tuple[int, ...], int]()
-        order = [firsts.setdefault(place, at) for at, place in enumerate(places)]
-        return records.take(np.lexsort((*history, order, has_failed, is_unfit)))
+        failures = () if is_breaker else (found["failures"],)
+        return records.take(np.lexsort((has_failed, found["leased_ms"], *failures, is_unfit)))
 
     def _of_key(self, admitted: Records, turn: int) -> list[int]:
         """Looks behind an execution that its key has admitted. A bad job would otherwise be the key's only probe."""

@@ -219,8 +219,8 @@ class ReadyQueue:
         newest = {} if popped is None else dict(sorted(popped[["concurrency_key", "execution"]].tolist()))
         # The older executions of a borrower's key may wait for the very limit that only the borrower can free.
         overtakes, circuits = bool(self.suspicion & BORROWS), self._stats.limits.circuits
-        governor = cache(circuits.governor) if circuits.open and circuits.frees_keys else None
-        before, after = self.key_queues.admit(capacity, newest, governor, overtakes=overtakes)
+        open_over = cache(circuits.open_over) if circuits.open and circuits.frees_keys else None
+        before, after = self.key_queues.admit(capacity, newest, open_over, overtakes=overtakes)
         present = before if popped is None else key_queues.except_for(before, popped["execution"])
         if len(entering := key_queues.except_for(after, present["execution"])):
             self._enter_lanes(key_queues.without_keys(entering), arrays.ints(entering["block"]))

@@ -3,14 +3,13 @@
 A scope lies within one namespace, and has a handler, a handler and a tenant, a tenant, or a queue. Its slot is the
 complement of the packed ids, with 0 for the names that it lacks. So it is negative, and equals no limit's slot.
 
-Scopes overlap, but only one open circuit *governs* a lane, and only that one's tokens count for it. A lane that needed
-two tokens at once would starve, because other lanes take each of them as soon as it appears.
+Scopes overlap. A lane needs a token only from the open circuits that *govern* it: all over it, unless a breaker
+overrides them. A lane that needed the tokens of two breakers at once would starve, because the bad jobs under each take
+every token as soon as it appears. A pace overrides nothing, because it is laxer than a breaker.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection, Container
 from typing import NamedTuple
-
-import numpy as np
 
 from raftsched.state.scheduler.shares.ledgers import hashed
 from raftsched.store import arrays
@@ -23,8 +22,8 @@ _QUEUE, _NAMESPACE, _HANDLER, _TENANT = _ID << 96, _ID << 64, _ID << 32, _ID
 OF_PAIR, OF_HANDLER = _NAMESPACE | _HANDLER | _TENANT, _NAMESPACE | _HANDLER
 OF_TENANT, OF_QUEUE = _NAMESPACE | _TENANT, _NAMESPACE | _QUEUE
 KINDS = OF_PAIR, OF_HANDLER, OF_TENANT, OF_QUEUE
-# The first open circuit in this order governs a lane. The kinds without a tenant lead, since there can be thousands of
-# the others, whose probes would add up.
+# An open breaker overrides the circuits after it in this order. The kinds with a tenant come last, since there can be
+# thousands of them, whose probes would add up.
 _PRECEDENCE = OF_QUEUE, OF_HANDLER, OF_TENANT, OF_PAIR
 
 # Returns the ids under "queue", "namespace", "handler" or "tenant" for some executions or lanes.
@@ -72,25 +71,27 @@ def slots_over(queue: int, tenant: int, handler: int, namespace: int) -> tuple[i
     return ~(names & OF_PAIR), ~(names & OF_HANDLER), ~(names & OF_TENANT), ~(names & OF_QUEUE)
 
 
-def governor(open_slots: Container[int], queue: int, tenant: int, handler: int, namespace: int) -> int:
-    """Returns the slot of the open circuit that governs a lane, or 0."""
-    names = packed(queue, tenant, handler, namespace)
+def governors(
+    opened: Container[int], breakers: Container[int], queue: int, tenant: int, handler: int, namespace: int
+) -> tuple[int, ...]:
+    """Returns the slots of the circuits that govern a lane, given those of all open circuits and open breakers."""
+    names, found = packed(queue, tenant, handler, namespace), []
     for kind in _PRECEDENCE:
-        if (slot := ~(names & kind)) in open_slots:
-            return slot
-    return 0
+        if (slot := ~(names & kind)) in opened:
+            found.append(slot)
+            if slot in breakers:
+                break
+    return tuple(found)
 
 
-def governors(open_slots: Container[int], kinds: Container[int], columns: Columns) -> tuple[Ints, dict[int, int]]:
-    """Returns each item's `governor` as in `ids_of`, or 0, and the slots by these ids. Searches only `kinds`."""
-    found, slots = np.zeros(len(columns("namespace")), np.int64), {0: 0}
-    for kind in filter(kinds.__contains__, reversed(_PRECEDENCE)):
-        samples = arrays.last_positions(ids := ids_of(kind, columns))
-        each = zip(ids[samples].tolist(), slots_at(kind, columns, samples), strict=True)
-        if opened := {one: slot for one, slot in each if slot in open_slots}:
-            found = np.where(arrays.is_among(ids, arrays.ints(sorted(opened))), ids, found)
-            slots |= opened
-    return found, slots
+def governing_ids(breakers: Collection[int], kind: int, columns: Columns) -> Ints:
+    """Like `ids_of`, but with 0 for the items whose circuit of this kind one of the open breakers overrides."""
+    found = ids_of(kind, columns)
+    for earlier in _PRECEDENCE[: _PRECEDENCE.index(kind)] if breakers else ():
+        slots = slots_by_id(earlier, columns, ids := ids_of(earlier, columns))
+        if overriding := [one for one, slot in slots.items() if slot in breakers]:
+            found[arrays.is_among(ids, arrays.ints(overriding))] = 0
+    return found
 
 
 def ids_of(kind: int, columns: Columns) -> Ints:
@@ -98,6 +99,12 @@ def ids_of(kind: int, columns: Columns) -> Ints:
     high = columns("namespace") | columns("queue") << 32 if kind & _QUEUE else columns("namespace")
     low = (columns("handler") << 32 if kind & _HANDLER else 0) | (columns("tenant") if kind & _TENANT else 0)
     return hashed(high) + low
+
+
+def slots_by_id(kind: int, columns: Columns, ids: Ints) -> dict[int, int]:
+    """Returns the slot for each distinct result of `ids_of`."""
+    samples = arrays.last_positions(ids)
+    return dict(zip(ids[samples].tolist(), slots_at(kind, columns, samples), strict=True))
 
 
 def slots_at(kind: int, columns: Columns, positions: Ints) -> list[int]:

@@ -69,7 +69,8 @@ class Circuits:
 
     # Concurrency keys and reservations pay no heed to these circuits.
     frees_keys = has_reservations = False
-    switched = frozenset[int]()
+    # None of them overrides another.
+    switched = breakers = frozenset[int]()
 
     def __init__(self, writer: Writer, limits: Limits) -> None:
         self._writer = writer

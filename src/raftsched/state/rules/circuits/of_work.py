@@ -32,7 +32,7 @@ from raftsched.state.scheduler.scopes import Scope
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.queues.circuit_rows import Circuit
+from raftsched.store.queues.circuit_rows import Circuit, source_of
 
 # A heartbeat looks for survivors in this many lease blocks. Each probe has its own, and may take minutes to survive.
 _SEARCHED_BLOCKS = 512
@@ -91,17 +91,20 @@ def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
     """Takes attempts that have neither succeeded nor counted as failures. A pace replaces such probes at once.
 
     Jobs that snooze or wait before they succeed would otherwise stay paced long after an outage. A breaker must go on
-    protecting its service and its backlog, whatever the probes report.
+    protecting its service and its backlog, whatever the probes report. It only notes their sources as tried, which its
+    probes would otherwise go on preferring.
     """
     if not ((circuits := context.limits.circuits).open and ended):
         return
-    columns, is_under_breaker = context.catalog.columns(ended["profile"]).__getitem__, np.zeros(len(ended), np.bool_)
-    for slot, own in circuits.covering(columns, circuits.open):
-        is_under_breaker[own] |= bool(circuits.open[slot].is_proven)
-    for slot, own in circuits.governing(columns):
-        is_probe = ended["leased_ms"][own] > circuits.open[slot].opened_ms
-        if probes := int(np.count_nonzero(is_probe & ~is_under_breaker[own])):
-            circuits.add_tokens(slot, probes, context.now_ms)
+    columns = context.catalog.columns(ended["profile"])
+    for slot, own in [*circuits.governing(columns.__getitem__)]:
+        probes = own[ended["leased_ms"][own] > (circuit := circuits.open[slot]).opened_ms]
+        if len(probes) and circuit.is_proven:
+            for source in map(source_of, *(columns[name][probes].tolist() for name in ("tenant", "concurrency_key"))):
+                streaks.add_source(circuit, source)
+            circuits.put(slot, circuit)
+        elif len(probes):
+            circuits.add_tokens(slot, len(probes), context.now_ms)
             context.limits_eased([slot])
 
 

@@ -65,11 +65,15 @@ def add_failure(settings: CircuitSettings, circuit: Circuit, attempt: Attempt, n
     circuit.streak += 1
     if attempt.job not in circuit.jobs:
         circuit.jobs = (*circuit.jobs, attempt.job)[-settings.breaker_jobs :]
-    if attempt.source not in circuit.sources:
-        circuit.sources = (*circuit.sources, attempt.source)[-_MOST_SOURCES:]
+    add_source(circuit, attempt.source)
     circuit.execution = attempt.execution
     circuit.failing_ms = max(now_ms - attempt.leased_ms, circuit.failing_ms * 3 // 4)
     circuit.expires_ms = now_ms + (settings.proven_idle_ms if circuit.is_proven else settings.idle_ms)
+
+
+def add_source(circuit: Circuit, source: int) -> None:
+    if source not in circuit.sources:
+        circuit.sources = (*circuit.sources, source)[-_MOST_SOURCES:]
 
 
 def add_successes(settings: CircuitSettings, circuit: Circuit, started_ms: Ints, now_ms: int) -> bool:

@@ -1,4 +1,4 @@
-"""Of several open circuits over a job, one governs it, whose probes must reach it beside any bad jobs."""
+"""Probes reach a good job beside bad ones, however many open circuits cover it."""
 
 import random
 from itertools import permutations
@@ -72,14 +72,33 @@ def test_a_breaker_that_opens_takes_over_the_throttled_jobs_of_another(
     check_restarting_replica(fleet, tmp_path, random.Random(0))
 
 
-def test_a_pace_does_not_replace_the_snoozed_probes_of_a_tenant_whose_breaker_is_open(fleet: Fleet) -> None:
+def test_a_pace_that_becomes_a_breaker_takes_over_the_throttled_jobs_of_a_tenant(fleet: Fleet) -> None:
     fleet.add(slots=50, queues=["second"])
+    fleet.step_ms = 250
     open_breaker(fleet, "tenant")
+    fleet.run(25)
+    fleet.send(100, "bad", max_attempts=1, queue="second", tenants=["a", "b"])
+    fleet.run(1)
+    starts = len(fleet.started)
+    fleet.run(5, lambda: len(fleet.started) > starts)
+    fleet.send(1, "good", queue="second", tenant="t0")
+    fleet.put_limit("mail", circuit_breaker=True)
+    fleet.send(1, "bad", max_attempts=1, queue="second", tenant="a")
+    fleet.run(2)
+    assert fleet.starts("good")
+
+
+@pytest.mark.parametrize("failure", [{}, {"snooze": True, "retry_after_ms": 1_000}], ids=str)
+def test_a_pace_adds_no_probes_for_a_tenant_whose_breaker_is_open(fleet: Fleet, failure: dict[str, object]) -> None:
+    fleet.add(slots=50, queues=["second"])
+    fleet.step_ms = 250
+    open_breaker(fleet, "tenant")
+    fleet.run(25)
     fleet.send(100, "bad", max_attempts=1, queue="second", handler="other")
     fleet.run(1)
     assert sorted(one.is_breaker for one in fleet.open) == [False, True]
-    fleet.failure = {"snooze": True, "retry_after_ms": 1_000}
-    assert 0 < fleet.run(5) <= 5
+    fleet.failure = failure
+    assert 0 < fleet.run(10) <= 2
 
 
 @pytest.mark.parametrize(
@@ -107,4 +126,18 @@ def test_an_untried_backlog_of_bad_jobs_leaves_probes_to_good_ones_that_have_fai
     assert len({one.job for one in fleet.starts("good")}) == 6
     fleet.fails = never
     fleet.run(45, lambda: fleet.succeeded["good"])
+    assert fleet.succeeded["good"]
+
+
+def test_a_backlog_that_fails_permanently_leaves_probes_to_good_jobs(fleet: Fleet) -> None:
+    fleet.add(slots=30)
+    fleet.step_ms, fleet.fails = 500, always
+    fleet.put_limit(circuit_breaker=True)
+    fleet.send(20, "bad", tenant="dead", max_attempts=100, max_backoff_ms=500)
+    fleet.send(10, "good", tenant="up", max_attempts=100, max_backoff_ms=500)
+    fleet.run(3)
+    assert fleet.open
+    fleet.send(200, "bad", tenant="gone")
+    fleet.fails, fleet.failure = never, {"permanent": True}
+    fleet.run(15, lambda: fleet.succeeded["good"])
     assert fleet.succeeded["good"]

@@ -49,6 +49,18 @@ def test_an_outage_of_ten_minutes_costs_few_of_5000_jobs(fleet: Fleet) -> None:
     assert 0 < fleet.dead <= 120
 
 
+def test_the_probes_do_not_use_up_the_attempts_of_small_tenants(fleet: Fleet) -> None:
+    fleet.add(slots=50)
+    fleet.step_ms, fleet.fails = 1_000, always
+    fleet.send(500, tenant="big")
+    fleet.run(10)
+    fleet.send(3, "small", tenants=["a", "b", "c"])
+    fleet.run(60)
+    fleet.fails = never
+    fleet.run(30, lambda: fleet.succeeded["small"] == 3)
+    assert fleet.succeeded["small"] == 3
+
+
 def test_an_outage_that_comes_and_goes_is_paced_each_time(fleet: Fleet) -> None:
     fleet.add(slots=25)
     fleet.send(1_000)
