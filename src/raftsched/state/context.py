@@ -10,6 +10,8 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
+import numpy as np
+
 from raftsched.internal.v1.command_pb2 import CircuitSettings
 from raftsched.model import circuit_settings
 from raftsched.model.errors import InvalidField
@@ -26,7 +28,7 @@ from raftsched.state.earlier.scheduler.migration import (
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
-from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.job_metrics import JobMetrics
@@ -44,7 +46,7 @@ from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
@@ -297,7 +299,7 @@ class ApplyContext:
         if self._uses_round_robin:
             return unless_migrated(MigratingReadyQueue(*shared))
         ready = ReadyQueue(*shared)
-        ready.selector, ready.statuses = self._selector, self._read_statuses
+        ready.selector, ready.statuses, ready.are_spared = self._selector, self._read_statuses, self._are_spared
         ready.key_queues.peers = lambda: [
             other.key_queues for other in (self.ready, *self.suspects.ready_queues()) if other.suspicion != suspicion
         ]
@@ -305,6 +307,13 @@ class ApplyContext:
 
     def _read_statuses(self, ids: Ints) -> Ints:
         return self.executions.statuses(ids)
+
+    def is_spared(self, profile: Profile, opened_ms: int) -> bool:
+        """Whether a retryable failure costs no attempt under a breaker that has been open since that time."""
+        return not profile.at_most_once_grace_ms and self.now_ms - opened_ms < self.circuit_settings.sparing_ms
+
+    def _are_spared(self, profiles: Ints, opened_ms: int) -> Mask:
+        return np.array([self.is_spared(one, opened_ms) for one in self.catalog.columns(profiles).settings()], np.bool_)
 
     def _read_executions(self, ids: Ints) -> ExecutionBatch:
         return self.executions.read(ids)

@@ -12,8 +12,8 @@ previous run, if any, has succeeded. The second also prefers the *sources* that 
 dead hosts do not hide a healthy one. A source is a tenant with a concurrency key, if any.
 
 Under a breaker, the second turn first picks a lane and a concurrency key, and compares failures only there. The untried
-backlog of a dead host would otherwise take every probe from healthy jobs that have failed once. Other circuits must not
-do that, because their probes would use up the attempts of the jobs in short lanes.
+backlog of a dead host would otherwise take every probe from healthy jobs that have failed once. That does not extend to
+retries whose failure costs an attempt, as under other circuits, because the jobs in short lanes would use theirs up.
 
 A probe obeys all limits and keys. It may overtake in a FIFO lane, but under a concurrency key with a limit of 1 it
 overtakes only executions that have failed, or that this lease cannot take.
@@ -86,11 +86,11 @@ class Probes:
             turn += 1
         failed = set(circuit.sources if turn % len(_TURNS) == _SPREAD else ())
         untried, found = self._lanes(scope, turn, failed)
-        is_breaker = bool(circuit.is_proven) and not self._taker.ejection
+        breaker = circuit if circuit.is_proven and not self._taker.ejection else None
         # The order of the sample decides among equals. A breaker's must begin with the lane whose turn it is.
-        sampled = (found, untried) if is_breaker else (untried, found)
+        sampled = (found, untried) if breaker else (untried, found)
         sample = [one for own in sampled for one in _sample(own, ENTRY_BYTES, turn)]
-        ranked = partial(self._ranked, turn=turn, is_breaker=is_breaker)
+        ranked = partial(self._ranked, turn=turn, breaker=breaker)
         candidates, taken = ranked([*sample, *selected["execution"].tolist()], failed), set[int]()
         for at in range(len(candidates)):
             if left and (record := candidates[at : at + 1])["execution"].item() not in taken and self._fits(record):
@@ -129,7 +129,7 @@ class Probes:
                 )
         return untried, found
 
-    def _ranked(self, ids: list[int], failed: set[int], *, turn: int, is_breaker: bool) -> Records:
+    def _ranked(self, ids: list[int], failed: set[int], *, turn: int, breaker: Circuit | None) -> Records:
         """Returns the READY records of the executions, the best probe first. Equals keep their order."""
         found = self._source.accounts.read(arrays.ints([*dict.fromkeys(ids)]))
         records = self._source.read_records(found.ids)
@@ -140,12 +140,13 @@ class Probes:
             return records.take(np.lexsort((found.ids, is_unfit)))
         has_failed = np.isin(self._source.statuses(found["previous"]), (0, ExecutionState.SUCCEEDED), invert=True)
         has_failed |= np.array([source_of(*one) in failed for one in records[["tenant", "concurrency_key"]].tolist()])
-        if is_breaker and failed:
+        if breaker and failed:
             places, firsts = records[[*_LANE, "rank", "concurrency_key"]].tolist(), dict[tuple[int, ...], int]()
             order = arrays.ints([firsts.setdefault(place, at) for at, place in enumerate(places)])
+            order[(found["failures"] > 0) & ~self._source.are_spared(found["profile"], breaker.opened_ms)] = len(order)
             return records.take(np.lexsort((found["leased_ms"], order, has_failed, is_unfit)))
         # A breaker's probes fail without being counted. By that count, a bad job could stay ahead for the whole day.
-        failures = () if is_breaker else (found["failures"],)
+        failures = () if breaker else (found["failures"],)
         return records.take(np.lexsort((has_failed, found["leased_ms"], *failures, is_unfit)))
 
     def _of_key(self, admitted: Records, turn: int) -> list[int]:

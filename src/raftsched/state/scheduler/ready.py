@@ -74,6 +74,8 @@ class ReadyQueue:
         self.selector = Selector
         # ApplyContext also sets this. It returns the status of each execution, or 0 if that does not exist.
         self.statuses: Callable[[Ints], Ints]
+        # And this. Given profiles and the time at which a breaker opened, it returns whose failures cost no attempt.
+        self.are_spared: Callable[[Ints, int], Mask]
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()

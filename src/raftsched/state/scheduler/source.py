@@ -20,6 +20,7 @@ class Source(Protocol):
     cursors: Cursors
     key_queues: KeyQueues
     statuses: Callable[[Ints], Ints]
+    are_spared: Callable[[Ints, int], Mask]
 
     @property
     def newest_tenant(self) -> int: ...

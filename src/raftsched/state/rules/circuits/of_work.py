@@ -78,9 +78,8 @@ def note_failures(
                 circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)
                 _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=may_pace)
                 is_explained |= bool(circuit.opened_ms)
-                is_young = context.now_ms - circuit.opened_ms < context.circuit_settings.sparing_ms
-                is_spared |= is_open and bool(circuit.is_proven) and is_young
-        if is_spared and not (failure.permanent or profile.at_most_once_grace_ms):
+                is_spared |= is_open and bool(circuit.is_proven) and context.is_spared(profile, circuit.opened_ms)
+        if is_spared and not failure.permanent:
             spared.append(at)
     circuits.put_all(changed)
     context.limits_eased([*filter(circuits.open.__contains__, changed), *circuits.remove(circuits.excess())])

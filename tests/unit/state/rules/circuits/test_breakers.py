@@ -228,3 +228,14 @@ def test_a_handler_gets_a_probe_behind_the_stopped_jobs_of_a_key_without_an_orde
     fleet.send(3, "good", handler="other", **key)
     fleet.run(20)
     assert fleet.succeeded["good"] == 3
+
+
+@pytest.mark.parametrize("is_at_most_once", [True, False], ids=["at most once", "after a day"])
+def test_probes_that_cost_attempts_do_not_use_up_those_of_small_tenants(fleet: Fleet, is_at_most_once: bool) -> None:
+    settings = {"at_most_once": is_at_most_once, "max_attempts": 3}
+    trip(fleet, 500, tenants=["a", "b"], **settings)
+    fleet.skip(0 if is_at_most_once else DAY_MS)
+    fleet.step_ms = 1_000
+    fleet.send(3, "small", tenants=["c", "d", "e"], **settings)
+    fleet.run(250)
+    assert len(fleet.starts("small")) == 3
