@@ -27,6 +27,9 @@ def add_machine_parts(parts: Parts) -> None:
     # Since 0.6.0, the leases of one entry are applied together, by a function that is not in the table.
     if merging := sys.modules.get("raftsched.state.merging"):
         parts.add("lease", merging, "apply_joined")
+    # After any read from the disk, even of a library, the store prefetches. A count must not depend on the page cache.
+    if system := sys.modules.get("raftsched.common.system"):
+        parts.enter_context(patch.object(system, "disk_read_bytes", lambda: 0))
     parts.add("entry", Machine, "apply_entry")
     parts.add("commit", Machine, "commit")
 
