@@ -142,6 +142,11 @@ class DiskWatch:
         # The monotonic time at which the aftermath of the last suspension ends.
         self.suspended_until_s = -math.inf
 
+    @property
+    def needs_close_watch(self) -> bool:
+        """Whether a burst of writes could use up the headroom of this node's own disk."""
+        return self.headroom_bytes is not None and self.headroom_bytes < AMPLE_HEADROOM_BYTES
+
     def reported(
         self,
         node_id: int,
@@ -161,7 +166,7 @@ class DiskWatch:
         if self._measure is None:
             return False
         before, has_grown = (self.low_space_bytes is None, self.is_critical), False
-        if self.headroom_bytes is not None and self.headroom_bytes < AMPLE_HEADROOM_BYTES:
+        if self.needs_close_watch:
             writes, measured = self._writes(), self._measured[-1]
             has_grown = writes.appended_bytes - measured.appended_bytes > self.floor_bytes // 8
             if writes != measured:

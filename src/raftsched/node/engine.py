@@ -332,6 +332,10 @@ class Engine:
         if watch.poll(self.replica.membership.voters, now_s):
             self._reports.report_at_once()
         self.rounds.planner.is_suspended = watch.is_suspended
+        if watch.needs_close_watch:
+            # The watch is a reader too: until a commit it can only estimate how much the state grows, and the log must
+            # keep its copy of the same data.
+            self.replica.freshen_commit()
         if disk := watch.reading:
             self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve, least_bytes=watch.floor_bytes // 2 or None)
             if disk.free < disk.reserve:

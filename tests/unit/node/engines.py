@@ -8,6 +8,7 @@ from pathlib import Path
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import SystemClock
+from raftsched.node.disk_watch import Measure
 from raftsched.node.engine import Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
@@ -23,6 +24,7 @@ def open_engine(
     nodes: int = 1,
     clock_type: type[SystemClock] = SystemClock,
     new_cluster: bool | None = None,
+    measure_disk: Measure | None = None,
 ) -> Engine:
     peers = {number: f"127.0.0.1:{7099 + number}" for number in range(1, nodes + 1)}
     config = NodeConfig(node_id=1, data_dir=directory, listen=peers[1], peers=peers, new_cluster=new_cluster)
@@ -35,6 +37,7 @@ def open_engine(
             log_background=InlineBackground(),
             snapshot_background=InlineBackground(),
             listener=NullListener(),
+            measure_disk=measure_disk,
         ),
     )
 

@@ -7,12 +7,16 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.levels import HIGHEST
+from raftsched.node.core import SystemClock
 from raftsched.node.disk_gate import DiskGate
 from raftsched.node.disk_watch import MEASURE_EVERY_S, SILENT_AFTER_S, DiskWatch, Writes
 from raftsched.state.results import Done, Rejected, Result
 from raftsched.store.environment import Store
+from tests.unit.node.engines import open_engine, result_of, run_until
 from tests.unit.state.support import key_writes
 from tests.unit.state.support.key_writes import write
+from tests.unit.state.support.machines import create_command
 
 MIB = 1 << 20
 RESERVE = 100 * MIB
@@ -196,3 +200,32 @@ def test_steps_that_have_taken_effect_may_use_half_of_the_floor(store: Store, st
     for _ in range(steps):
         command.change_keys.completions.add(result=bytes(64 << 10))
     assert bool(gate.admit(command, lambda _result: None, members=1)) == is_admitted
+
+
+@pytest.mark.parametrize(("free", "is_committed"), [(ENOUGH, True), (100_000 * MIB, False)])
+def test_on_a_small_disk_the_state_is_committed_soon_without_a_reader(
+    tmp_path: Path, free: int, is_committed: bool
+) -> None:
+    """Otherwise seconds of a burst stay in the log, and their size in the state is a guess, until the disk is full."""
+    stopped_at_s: float | None = None
+
+    class StoppableClock(SystemClock):
+        def monotonic(self) -> float:
+            return super().monotonic() if stopped_at_s is None else stopped_at_s
+
+    disk = FakeDisk(total=2 * free, free=free)
+    engine = open_engine(tmp_path, clock_type=StoppableClock, measure_disk=disk.measure)
+    try:
+        run_until(engine, lambda: engine.replica.is_leader and engine.machine.level == HIGHEST)
+        stopped_at_s = engine.clock.monotonic()
+        create = command_pb2.Command(create_jobs=create_command(due_ms=engine.clock.wall_ms() + 3_600_000))
+        # The first round takes the commits that the start has asked for.
+        for _ in range(2):
+            assert not isinstance(result_of(engine, create), Rejected)
+            created = engine.machine.applied_index
+            for _ in range(10):
+                stopped_at_s += 0.05
+                engine.poll()
+        assert (engine.machine.committed_index >= created) == is_committed
+    finally:
+        engine.close(commit=False)
