@@ -46,15 +46,17 @@ def check_generated_type(seed: int, outcomes: Counter[str]) -> None:
             assert not generated.is_faithful
         else:
             assert comparable(echo.decode_result(result or b"")) == comparable(value)
-        try:
-            spec = echo.prepare(value).spec
-        except InvalidField:
-            assert not generated.is_faithful
-            outcomes["refused"] += 1
-            continue
-        outcomes["arrived"] += 1
-        assert comparable(echo.arguments(spec.payload)["value"]) == comparable(value)
-        sent += [(value, spec), (shuffled, echo.prepare(shuffled).spec)]
+        # Their outcomes may differ: in `tuple[str, datetime] | frozenset[str]`, a set's order decides its type.
+        for one in (value, shuffled):
+            try:
+                spec = echo.prepare(one).spec
+            except InvalidField:
+                assert not generated.is_faithful
+                outcomes["refused"] += 1
+                continue
+            outcomes["arrived"] += 1
+            assert comparable(echo.arguments(spec.payload)["value"]) == comparable(one)
+            sent.append((one, spec))
     for value, spec in sent:
         for other, stored in sent:
             ours, theirs = convert.job_message(spec, ""), convert.job_message(stored, "")
@@ -71,7 +73,7 @@ def test_values_of_generated_types_arrive_equal_or_are_refused(seeds: range) -> 
         except Exception as error:
             error.add_note(f"seed {seed}")
             raise
-    assert min(outcomes["arrived"], outcomes["refused"]) > len(seeds) / 2
+    assert min(outcomes["arrived"], outcomes["refused"]) > len(seeds)
 
 
 class Purge(BaseModel):
