@@ -62,7 +62,9 @@ def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
         assert refused.exit_code
         # A new node names the level's release. Of an earlier node, the client knows only that it lacks a call.
         needed = "0.5.0", _NEWEST_CALLS
-        assert any(f"needs raftsched {release} or later on" in refused.tail(1_000) for release in needed)
+        # The words before the release depend on whether the transport or a node has refused first.
+        (error,) = (line for line in refused.tail(1_000).splitlines() if "Unrecoverable error: NodeTooOld(" in line)
+        assert any(f"raftsched {release} or later on" in error for release in needed)
 
         cluster.replace(2, NEW)
         cluster.replace(3, NEW)
