@@ -46,17 +46,20 @@ def check_generated_type(seed: int, outcomes: Counter[str]) -> None:
             assert not generated.is_faithful
         else:
             assert comparable(echo.decode_result(result or b"")) == comparable(value)
-        # Their outcomes may differ: in `tuple[str, datetime] | frozenset[str]`, a set's order decides its type.
+        refusals = []
         for one in (value, shuffled):
             try:
                 spec = echo.prepare(one).spec
-            except InvalidField:
+            except InvalidField as error:
                 assert not generated.is_faithful
                 outcomes["refused"] += 1
+                refusals.append(str(error))
                 continue
             outcomes["arrived"] += 1
             assert comparable(echo.arguments(spec.payload)["value"]) == comparable(one)
             sent.append((one, spec))
+        # Both arrive or neither, unless a set's order decides its type, as in `tuple[str, datetime] | frozenset[str]`.
+        assert len(refusals) != 1 or "set would arrive as a" in refusals[0]
     for value, spec in sent:
         for other, stored in sent:
             ours, theirs = convert.job_message(spec, ""), convert.job_message(stored, "")
