@@ -117,7 +117,11 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster,
 def test_nodes_start_on_completely_full_disks_and_reopen_once_jobs_are_deleted(
     cluster: Cluster, disks: list[Disk]
 ) -> None:
-    old = [job for _ in range(BATCHES) for job in cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)]
+    # The logs must stay smaller than the reserve. Otherwise their compaction ends the refusal before a job is deleted.
+    old: list[int] = []
+    while len(old) < BATCHES * BATCH:
+        old += cluster.api.create_batch([later(BATCH_PAYLOAD)] * 2)
+        cluster.commit_states()
     small = cluster.api.create_batch([later(b"")] * 100)
     cluster.wait_equal_digests()
     ballasts = {number: cluster.data_dir(number) / "ballast" for number in cluster.nodes}
