@@ -13,7 +13,15 @@ from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import Log, difference
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released, covering_logs
 
-LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets", 5: "execution_values", 6: "key_sets"}
+LAST_TABLE_OF_LEVEL = {
+    1: "meta",
+    2: "mixed_runs",
+    3: "progress",
+    4: "buckets",
+    5: "execution_values",
+    6: "key_sets",
+    7: "key_sets",
+}
 # The previous release's level shares the most code with the open level, so the short run has its logs.
 EACH_RELEASE = [pytest.param(one, marks=[pytest.mark.suite("short")] * (one == PREVIOUS)) for one in RELEASES]
 

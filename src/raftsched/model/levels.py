@@ -16,6 +16,7 @@ LEVEL_4 = 4
 LEVEL_5 = 5
 LEVEL_6 = 6
 LEVEL_7 = 7
+LEVEL_8 = 8
 
 # The first release that supports each level.
 RELEASE_OF_LEVEL = {
@@ -26,11 +27,12 @@ RELEASE_OF_LEVEL = {
     LEVEL_5: "0.5.0",
     LEVEL_6: "0.6.0",
     LEVEL_7: "0.7.0",
+    LEVEL_8: "1.0.0",
 }
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_7
+HIGHEST = LEVEL_8
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 

@@ -72,6 +72,7 @@ _RELEASED_AS: dict[str, dict[tuple[ModuleType, str], str | None]] = {
     },
 }
 _RELEASED_AS["0.6.0"] = {**_RELEASED_AS["0.5.0"]}
+_RELEASED_AS["0.7.0"] = {**_RELEASED_AS["0.5.0"]}
 
 
 def released_names(release: Released) -> dict[tuple[ModuleType, str], str]:

@@ -43,6 +43,7 @@ class Commands(NamedTuple):
 # Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
 # must descend. None means that the command does not exist.
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
+    levels.LEVEL_7: {},
     levels.LEVEL_6: {
         "close_circuits": None,
         "change_schedules": None,
