@@ -44,7 +44,7 @@ COMMENTS = {
     'raftsched.v1.ApplyRequest.dry_run': 'See EnsureJobRequest.dry_run.',
     'raftsched.v1.ApplyRequest.prune': 'Removes the resources that the application owns and the request omits. Jobs and workflows finish the runs that they have begun, and are then cancelled. Calendars and limits are deleted.',
     'raftsched.v1.ApplyRequest.take_over': 'Takes over resources that other applications own, instead of failing with OWNED_BY_OTHER.',
-    'raftsched.v1.ApplyRequest.request_id': 'Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not change the resource, and reports UNCHANGED. From level 7 on, that also holds for the other resources.',
+    'raftsched.v1.ApplyRequest.request_id': 'Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not change the resource, and reports UNCHANGED. From level 7 on, a repeat with an id that an SDK has generated leaves the other resources alone too.',
     'raftsched.v1.ApplyRequest.remember_request': 'Has level 6 remember `request_id` for the whole request too. A repeat may then return no results. Since 0.6.0.',
     'raftsched.v1.ApplyResponse.results': 'Calendars, limits, jobs and workflows in the order of the request, then the pruned resources.',
     'raftsched.v1.TaskSet': "The tasks of one version of an application's code.",

@@ -3,6 +3,9 @@
 A command that succeeds stores its call's id. That leaves two kinds of call, whose abandoned copies could otherwise undo
 a later call: those that are refused, and applies, which submit no command for a resource that is as it should be.
 state/rules/requests/answers.py stops such copies.
+
+Only calls with a generated id are recorded. A caller who has chosen the id may repeat the call on purpose, as when a
+cancel came before its job, and such a repeat looks exactly like a late copy.
 """
 
 import hashlib
@@ -17,15 +20,12 @@ from raftsched.model import levels
 from raftsched.model.errors import Code, RaftschedError
 from raftsched.state.rules.requests.answers import call_error
 from raftsched.state.rules.requests.generated_ids import tags_of
-from raftsched.v1.apply_pb2 import ENSURE_OUTCOME_IN_USE
 
 # The state machine itself records these calls when they change nothing. Broadcasts are not replicated.
 _NEEDS_NO_RECORD = re.compile(r"/((Batch)?CreateJob|CreateWorkflow|ChangeSchedules|PublishBroadcasts)")
 _APPLIES = "/raftsched.v1.ApplyService/"
 # The refusals that a later call can lift. Any other one is either permanent, or asks for a retry.
 _REFUSED_BY_STATE = frozenset({Code.NOT_FOUND, Code.ALREADY_EXISTS, Code.FAILED_PRECONDITION})
-# The calls for which NOT_FOUND means that there was nothing to do.
-_UNDOING = re.compile(r"/(Cancel|Delete|Pause|Resume|Revoke)")
 
 
 def may_undo(method: str) -> bool:
@@ -41,30 +41,18 @@ async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request
     request_id, digest = request.request_id, hashlib.sha256(method.encode())
     digest.update(request.SerializeToString(deterministic=True))
     call = context.call_digest = digest.digest()[:16]  # type: ignore[attr-defined]
+    if not tags_of(request_id):
+        # The call still needs its digest, because an answer that a node of 0.7.0 has recorded holds until it expires.
+        return await behaviour(request, context)
     try:
         response = await behaviour(request, context)
     except RaftschedError as error:
-        if _is_final(error, method, request_id):
+        if error.code in _REFUSED_BY_STATE:
             await _record(gate, RecordAnswer(call=call, refusal=call_error(error)), context)
         raise
-    if method.startswith(_APPLIES) and (tags_of(request_id) or not _was_obstructed(response)):
+    if method.startswith(_APPLIES):
         await _record(gate, RecordAnswer(call=call, request_id=request_id), context)
     return response
-
-
-def _is_final(error: RaftschedError, method: str, request_id: str) -> bool:
-    """Whether a repeat of the refused call must be refused too.
-
-    A caller who has chosen the id may remove the obstacle and repeat the call on purpose, as after a missing calendar.
-    """
-    if tags_of(request_id):
-        return error.code in _REFUSED_BY_STATE
-    return error.code is Code.NOT_FOUND and _UNDOING.search(method) is not None
-
-
-def _was_obstructed(response: Any) -> bool:
-    """Whether an apply has left a calendar that is in use. That counts as a refusal."""
-    return any(one.outcome == ENSURE_OUTCOME_IN_USE for one in getattr(response, "results", ()))
 
 
 async def _record(gate: CoreGate, answer: RecordAnswer, context: RpcContext) -> None:

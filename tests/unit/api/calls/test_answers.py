@@ -1,5 +1,8 @@
-"""A late copy of a call that has changed nothing changes nothing either."""
+"""With a generated id, a late copy of a call that has changed nothing changes nothing either. An id of the caller's
+own stops only what has taken effect.
+"""
 
+import hashlib
 from datetime import date
 from functools import partial
 from pathlib import Path
@@ -8,7 +11,7 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from raftsched.client import Calendar, LimitScope
+from raftsched.client import Calendar, JobSpec, LimitScope
 from raftsched.client.async_client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -32,14 +35,41 @@ async def create_nightly(api: Api) -> job_pb2.Job:
     return created
 
 
-@pytest.mark.parametrize("request_id", [GENERATED, "mine"])
 @pytest.mark.parametrize("method", ["CancelJob", "DeleteJob", "PauseJob"])
-async def test_a_call_that_found_no_job_does_not_hit_a_later_one(api: Api, method: str, request_id: str) -> None:
-    call, request = getattr(api.jobs, method), getattr(job_pb2, f"{method}Request")(name=NAME, request_id=request_id)
+async def test_a_call_that_found_no_job_does_not_hit_a_later_one(api: Api, method: str) -> None:
+    call, request = getattr(api.jobs, method), getattr(job_pb2, f"{method}Request")(name=NAME, request_id=GENERATED)
     assert await reason_of(call, request) == "JOB_NOT_FOUND"
     job = await create_nightly(api)
     assert await reason_of(call, request) == "JOB_NOT_FOUND"
     assert (await api.jobs.GetJob(job_pb2.GetJobRequest(id=job.id))).job == job
+
+
+@pytest.mark.parametrize("method", ["CancelJob", "DeleteJob", "PauseJob"])
+async def test_a_call_that_came_too_early_may_be_repeated_with_its_own_id(api: Api, method: str) -> None:
+    call, request = getattr(api.jobs, method), getattr(job_pb2, f"{method}Request")(name=NAME, request_id="mine")
+    assert await reason_of(call, request) == "JOB_NOT_FOUND"
+    await create_nightly(api)
+    await call(request)
+    listed = await api.jobs.ListJobs(job_pb2.ListJobsRequest())
+    assert job_pb2.JOB_STATE_SCHEDULED not in [job.state for job in listed.jobs]
+
+
+async def test_a_rollback_under_the_id_of_an_apply_that_changed_nothing_takes_effect(sdk: Client) -> None:
+    async def deploy(cron: str, request_id: str) -> str:
+        (result,) = await sdk.apply([JobSpec("h", name="nightly", cron=cron)], application="app", request_id=request_id)
+        return result.outcome
+
+    deployments = [("0 2 * * *", "a"), ("0 2 * * *", "b"), ("* 2 * * *", "c"), ("0 2 * * *", "b"), ("* 2 * * *", "c")]
+    assert [await deploy(*one) for one in deployments] == ["CREATED", "UNCHANGED", "UPDATED", "UPDATED", "UNCHANGED"]
+    assert (await sdk.get("nightly")).cron == "0 2 * * *"
+
+
+async def test_an_answer_that_release_0_7_0_has_recorded_for_an_own_id_still_holds(api: Api) -> None:
+    pause = job_pb2.PauseJobRequest(name=NAME, request_id="mine")
+    call = hashlib.sha256(b"/raftsched.v1.JobService/PauseJob" + pause.SerializeToString()).digest()[:16]
+    api.core.apply(command_pb2.Command(record_answer={"call": call, "refusal": {"reason": "JOB_NOT_FOUND"}}))
+    await create_nightly(api)
+    assert await reason_of(api.jobs.PauseJob, pause) == "JOB_NOT_FOUND"
 
 
 async def test_a_late_delete_spares_the_limit_that_was_set_since(api: Api, sdk: Client) -> None:
@@ -59,9 +89,9 @@ async def test_a_late_apply_restores_no_resource_that_it_had_left_unchanged(api:
         return apply_pb2.ApplyRequest(limits=limits, application="app", prune=True, request_id=request_id)
 
     await stub.Apply(request("first", a=1))
-    for request_id, wanted in (("late", {"a": 1, "b": 1}), ("later", {"a": 2, "b": 2, "c": 2})):
+    for request_id, wanted in ((GENERATED, {"a": 1, "b": 1}), ("later", {"a": 2, "b": 2, "c": 2})):
         await stub.Apply(request(request_id, **wanted))
-    await stub.Apply(request("late", a=1, b=1))
+    await stub.Apply(request(GENERATED, a=1, b=1))
     check = await stub.Apply(request("check", a=2, b=2, c=2))
     assert [result.outcome for result in check.results] == [apply_pb2.ENSURE_OUTCOME_UNCHANGED] * 3
 
@@ -76,7 +106,7 @@ async def test_a_caller_may_repeat_its_own_id_after_removing_the_obstacle(api: A
 
 
 async def test_a_refusal_is_forgotten_after_ten_minutes(api: Api) -> None:
-    pause = job_pb2.PauseJobRequest(name=NAME, request_id="mine")
+    pause = job_pb2.PauseJobRequest(name=NAME, request_id=GENERATED)
     await reason_of(api.jobs.PauseJob, pause)
     await create_nightly(api)
     api.core.now_ms += 11 * MINUTE_MS
