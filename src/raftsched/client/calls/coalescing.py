@@ -25,10 +25,12 @@ from raftsched.client.errors import ClientClosed, PermissionDenied, RaftschedErr
 from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.client.transport.failover import (
+    Limit,
     NodePool,
-    current_timeout_s,
+    current_limit,
     error_of,
     final_error,
+    limited,
     more_informative,
 )
 from raftsched.client.transport.network import was_never_sent
@@ -136,6 +138,8 @@ class _Coalescer(ABC):
         # The task of each unfinished bulk call, with its requests, so that `close` can fail them.
         self._messages: dict[asyncio.Task[None], Bulk] = {}
         self._singly_until_s = 0.0
+        # The limit of the latest request, if that was a probe of the circuit breaker. Bulk calls are then probes too.
+        self._probe: Limit | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
 
     @abstractmethod
@@ -151,7 +155,8 @@ class _Coalescer(ABC):
 
         `method` sends it singly. A bulk call carries `in_bulk` in its place, if that is given.
         """
-        timeout_s = current_timeout_s(self._timeout_s)
+        limit = current_limit()
+        timeout_s = self._timeout_s if limit is None else limit.timeout_s
         if blocking.is_active():
             # A blocking call has no concurrent calls on an event loop to join.
             return await self._pool.call(method, request, timeout_s=timeout_s)
@@ -170,6 +175,7 @@ class _Coalescer(ABC):
             queued = Pending(in_bulk or request)
             queued.deadline_s, queued.waiter = deadline_s, loop.create_future()
             self._waiting.append(queued)
+            self._probe = limit if limit is not None and limit.is_one_round else None
             if len(self._waiting) == 1:
                 self._send_soon()
             await queued.waiter
@@ -240,7 +246,8 @@ class _Coalescer(ABC):
         """
         now_s = asyncio.get_running_loop().time
         try:
-            await self.call_bulk(together, min(queued.deadline_s for queued in together) - now_s())
+            with limited(self._probe):
+                await self.call_bulk(together, min(queued.deadline_s for queued in together) - now_s())
         except RaftschedError as error:
             if error.status_code == code_pb2.UNIMPLEMENTED:
                 self._singly_until_s = now_s() + SINGLY_S

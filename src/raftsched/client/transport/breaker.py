@@ -11,11 +11,11 @@ from raftsched.client.errors import RaftschedError, Unavailable
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.failover import Limit, blames_connection, limited
 
-# A probe may take this many times as long as the last successful send, within these bounds. Without such a send it
-# gets the lower bound, because hung nodes make each probe occupy its thread for the whole time.
-_PROBE_FACTOR = 4
-_MIN_PROBE_S = 0.25
-_MAX_PROBE_S = 1.0
+# A probe ends if its node is silent for this long in a step of the handshakes, so that hung nodes occupy its thread
+# only briefly. It must exceed the longest supported round trip, which is 300 ms.
+_PROBE_SILENCE_S = 0.5
+# The time for the probe's call. A send takes three round trips if a follower has to forward it to the leader.
+_PROBE_S = 2.0
 # Sends that begin this soon after a probe are probes too. A healthy cluster responds within this time, so concurrent
 # sends do not fail after it has recovered.
 _JOIN_S = 0.1
@@ -35,8 +35,9 @@ class CircuitBreaker:
 
     A failure does not count if the node is overloaded, or if another send was served in the second half of its time.
 
-    There is no background thread, so the probe is the first send after a pause. It tries each node once, and briefly.
-    About once a minute, a probe gets the whole send timeout, in case the cluster has merely become slow.
+    There is no background thread, so the probe is the first send after a pause. It tries each node once, and ends at
+    the first one that does not respond in time. About once a minute, a probe instead gets the whole send timeout, in
+    case the cluster has merely become slow.
 
     The breaker is closed while `_failure` is None. Otherwise it rejects the sends that begin within `_rejects_s`.
     Threads change the fields without a lock. A race admits one more probe or rejects one more send, and since every
@@ -48,8 +49,7 @@ class CircuitBreaker:
         self._failure: tuple[str, float] | None = None
         # When a node last accepted or refused a send.
         self._served_s = -math.inf
-        # The timeout of a probe, and the time from which the next one gets the whole send timeout instead.
-        self._probe_s = _MIN_PROBE_S
+        # The time from which the next probe gets the whole send timeout.
         self._long_probe_at_s = 0.0
         self._rejects_s = (0.0, 0.0)
 
@@ -66,13 +66,12 @@ class CircuitBreaker:
                 yield
         except RaftschedError as error:
             if blames_connection(error):
-                self._open(error, began_s, had_whole_timeout=limit.timeout_s == timeout_s)
+                self._open(error, began_s, had_whole_timeout=limit.silence_s is None)
             elif error.status_code is not None:
                 # A node has refused the request, so the cluster works.
                 self._failure, self._served_s = None, now_s()
             raise
         self._failure, self._served_s = None, now_s()
-        self._probe_s = min(max(_PROBE_FACTOR * (now_s() - began_s), _MIN_PROBE_S), _MAX_PROBE_S)
 
     def _admit(self, began_s: float, timeout_s: float) -> Limit:
         failure = self._failure
@@ -82,11 +81,12 @@ class CircuitBreaker:
         if from_s <= began_s < until_s:
             message = f"nothing was sent, because a send failed {began_s - failure[1]:.1f} s ago: {failure[0]}"
             raise Unavailable(message, code=code_pb2.UNAVAILABLE)
+        limit = Limit(timeout_s, is_one_round=True)
         if began_s < self._long_probe_at_s:
-            timeout_s = min(timeout_s, self._probe_s)
+            limit = Limit(min(timeout_s, _PROBE_S), is_one_round=True, silence_s=_PROBE_SILENCE_S)
         if began_s >= until_s:
-            self._rejects_s = (began_s + _JOIN_S, began_s + timeout_s)
-        return Limit(timeout_s, is_one_round=True)
+            self._rejects_s = (began_s + _JOIN_S, began_s + limit.timeout_s)
+        return limit
 
     def _open(self, error: RaftschedError, began_s: float, *, had_whole_timeout: bool) -> None:
         ended_s = now_s()

@@ -122,23 +122,32 @@ def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates
 
 
 class Limit(NamedTuple):
-    """Replaces a client's timeout for some calls. With `is_one_round`, a call ends when it has tried each node."""
+    """Replaces a client's timeout for some calls."""
 
     timeout_s: float
+    # Whether a call ends when it has tried each node.
     is_one_round: bool = False
+    # If this is set, a call ends at the first node that is silent for so long in a handshake. A node that does respond
+    # gets all of the timeout, which is too short to be divided among several attempts.
+    silence_s: float | None = None
 
 
 _limit: ContextVar[Limit | None] = ContextVar("raftsched_call_limit", default=None)
 
 
 @contextlib.contextmanager
-def limited(limit: Limit) -> Iterator[None]:
+def limited(limit: Limit | None) -> Iterator[None]:
     """Applies the limit to each call that the current coroutine makes within the block."""
     token = _limit.set(limit)
     try:
         yield
     finally:
         _limit.reset(token)
+
+
+def current_limit() -> Limit | None:
+    """Returns the limit of the enclosing `limited` block."""
+    return _limit.get()
 
 
 def current_timeout_s(default_s: float) -> float:
@@ -255,6 +264,7 @@ class NodePool(ABC):
         mutates = mutates or bool(getattr(request, "request_id", ""))
         best_error = before
         is_one_round = (limit := _limit.get()) is not None and limit.is_one_round
+        ends_at_timeout = limit is not None and limit.silence_s is not None
         round_size = max(len(self._nodes), _MIN_ROUND if is_one_round else 1)
         # A large send has its extra time for the transfer, and not for waiting out an outage.
         outage_deadline_s = min(deadline_s, began_s + current_timeout_s(timeout_s)) if work_s else deadline_s
@@ -267,7 +277,7 @@ class NodePool(ABC):
             # resort and gets the full time.
             is_probe = node.timeouts and node.cooldown_until_s <= sent_s
             limit_s = max(_PROBE_S, 2 * self._response_time_s) if is_probe else attempt_s
-            within_s = max(min(deadline_s - sent_s, limit_s), 0.001)
+            within_s = max(min(deadline_s - sent_s, timeout_s if ends_at_timeout else limit_s), 0.001)
             sent_token = self.target.token.latest
             prefers_quorum = is_read and attempts < max(len(self._nodes), 2) and self._has_alternative(node)
             try:
@@ -306,7 +316,7 @@ class NodePool(ABC):
             is_outage = was_never_sent(best_error) or isinstance(error, NoQuorum)
             end_s = outage_deadline_s if is_outage else deadline_s
             retry_by_s = end_s - min(_SHORTEST_RETRY_S, (end_s - began_s) / 10)
-            if now_s + wait_s >= retry_by_s or (wait_s and is_one_round):
+            if now_s + wait_s >= retry_by_s or (wait_s and is_one_round) or (timed_out and ends_at_timeout):
                 break
             if wait_s and address is None and not self._has_warned and was_never_sent(best_error):
                 if now_s < began_s + _WARN_AFTER_S:

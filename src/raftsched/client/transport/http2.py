@@ -71,11 +71,18 @@ class Connection:
 
     @classmethod
     async def open(
-        cls, resolver: Resolver, tls: ssl.SSLContext | None, timeout_s: float, silence_s: float = math.inf
+        cls,
+        resolver: Resolver,
+        tls: ssl.SSLContext | None,
+        timeout_s: float,
+        silence_s: float = math.inf,
+        *,
+        ends_at_silence: bool = False,
     ) -> "tuple[Connection, float]":
         """Connects to the first IP address of the host that responds. Raises Unavailable.
 
-        An address is left if it takes longer than `silence_s` for one step of the handshakes.
+        An address is left if it takes longer than `silence_s` for one step of the handshakes. With `ends_at_silence`,
+        no further address is tried after that.
 
         Also returns the rest of the timeout. The name lookup and completed handshakes do not count, or else a slow
         resolver or a distant cluster would leave no time for any call.
@@ -85,8 +92,8 @@ class Connection:
         problems: list[OSError] = []
         for tried, (family, to) in enumerate(endpoints):
             # An address that stays silent must leave time for the others.
-            began_s, free_s = blocking.now_s(), 0.0
-            until_s = began_s + min((deadline_s - began_s) / (len(endpoints) - tried), silence_s)
+            began_s, free_s, shares = blocking.now_s(), 0.0, 1 if ends_at_silence else len(endpoints) - tried
+            until_s = began_s + min((deadline_s - began_s) / shares, silence_s)
             try:
                 stream = ByteStream(family) if tls is None else TlsByteStream(family, tls, resolver.host)
                 try:
@@ -102,6 +109,8 @@ class Connection:
                 blocking.reraise_if_from_application(error)
                 resolver.failed((family, to))
                 problems.append(error)
+                if ends_at_silence and isinstance(error, TimeoutError):
+                    break
         timed_out = any(isinstance(problem, TimeoutError) for problem in problems)
         raise Unavailable(
             f"failed to connect to {address}: {'; '.join(dict.fromkeys(map(str, problems)))}",

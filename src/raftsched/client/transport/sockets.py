@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError, Message
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.transport.compatibility import call_any_release
-from raftsched.client.transport.failover import Node, NodePool, blames_connection
+from raftsched.client.transport.failover import Node, NodePool, blames_connection, current_limit
 from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import checked_size, incomplete_response
@@ -145,6 +145,13 @@ class SocketPool(NodePool):
         # The process id spreads the children of one parent over the nodes.
         return self._first_healthy(os.getpid(), advance=0)
 
+    async def _connect(self, node: Node, tls: ssl.SSLContext | None, timeout_s: float) -> tuple[Connection, float]:
+        resolver, limit = self._resolvers[node.address], current_limit()
+        if limit is None or limit.silence_s is None:
+            return await Connection.open(resolver, tls, timeout_s, self._handshake_silence_s(node))
+        silence_s = max(limit.silence_s, self._response_time_s)
+        return await Connection.open(resolver, tls, timeout_s, silence_s, ends_at_silence=True)
+
     def _handshake_silence_s(self, node: Node) -> float:
         others = [other for other in self._nodes if other is not node]
         has_choice = any(other.cooldown_until_s <= blocking.now_s() for other in others)
@@ -166,8 +173,7 @@ class SocketPool(NodePool):
         if idle is not None and not reserved_s:
             stubs, channel = idle
         else:
-            silence_s = self._handshake_silence_s(node)
-            connection, timeout_s = await Connection.open(resolver, tls, timeout_s - reserved_s, silence_s)
+            connection, timeout_s = await self._connect(node, tls, timeout_s - reserved_s)
             stubs = Stubs(channel := _Channel(self, connection))
         is_healthy = False
         try:

@@ -7,25 +7,24 @@ import pytest
 from raftsched.client import InvalidField, NameTaken, NoQuorum, Overloaded, RaftschedError, Unavailable
 from raftsched.client.transport import breaker, failover
 
-REJECTED, PROBE, WHOLE = None, 0.25, 5.0
+REJECTED, PROBE, WHOLE = None, 2.0, 5.0
 
 
 @pytest.fixture
 def send(monkeypatch: pytest.MonkeyPatch):
-    """Sends at a time, and returns the timeout that the send was given. A failing send takes all of it."""
+    """Sends at a time, and returns the timeout that the send was given. A failing send meets hung nodes."""
     clock, circuit = SimpleNamespace(now_s=0.0), breaker.CircuitBreaker()
     monkeypatch.setattr(breaker, "now_s", lambda: clock.now_s)
     monkeypatch.setattr(breaker, "_LONG_PROBE_INTERVALS_S", [30])
 
-    def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None, takes_s=0.0) -> float | None:
+    def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None) -> float | None:
         clock.now_s, given_s = at_s, REJECTED
         try:
             with circuit.guard(WHOLE):
                 given_s = failover.current_timeout_s(0.0)
                 meanwhile()
-                clock.now_s += takes_s
                 if error is not None:
-                    clock.now_s = at_s + given_s
+                    clock.now_s = at_s + (failover.current_limit().silence_s or given_s)
                     raise error
         except RaftschedError as raised:
             assert raised is error or (type(raised) is Unavailable and "nothing was sent" in str(raised))  # noqa: PT017
@@ -36,20 +35,16 @@ def send(monkeypatch: pytest.MonkeyPatch):
 
 def test_sends_fail_at_once_until_a_probe_succeeds(send) -> None:
     assert send(0, NoQuorum()) == WHOLE
-    assert [send(5), send(6.9), send(7, NoQuorum()), send(9.2), send(10), send(10)] == [
+    assert [send(5), send(6.9), send(7, NoQuorum()), send(9.4), send(10), send(10)] == [
         *(REJECTED, REJECTED, PROBE),
         *(REJECTED, PROBE, WHOLE),
     ]
 
 
-@pytest.mark.parametrize(("took_s", "probe_s"), [(0, PROBE), (0.125, 0.5), (3, 1.0)])
-def test_probes_are_longer_if_the_cluster_was_slow(send, took_s: float, probe_s: float) -> None:
-    assert [send(0, takes_s=took_s), send(3, NoQuorum()), send(10, NoQuorum())] == [WHOLE, WHOLE, probe_s]
-
-
-def test_hung_nodes_take_little_time_from_a_process_that_has_never_sent(send) -> None:
+def test_hung_nodes_occupy_a_thread_for_a_fifth_of_the_time(send) -> None:
     send(0, NoQuorum())
-    assert sum(send(half_s / 2, NoQuorum()) or 0 for half_s in range(10, 70)) <= 30 / 9
+    probes = [send(half_s / 2, NoQuorum()) for half_s in range(10, 70)].count(PROBE)
+    assert 0 < probes * breaker._PROBE_SILENCE_S <= 30 / 5
 
 
 def test_only_sends_right_after_a_probe_join_it(send) -> None:
@@ -73,7 +68,7 @@ def test_an_old_failure_rejects_nothing(send) -> None:
 
 def test_a_refusal_by_a_node_closes_the_breaker_and_one_by_the_client_does_not(send) -> None:
     assert [send(0, NameTaken(code=6)), send(5, NoQuorum())] == [WHOLE, WHOLE]
-    assert [send(12, InvalidField()), send(14, NameTaken(code=6)), send(15)] == [PROBE, PROBE, WHOLE]
+    assert [send(12, InvalidField()), send(14.5, NameTaken(code=6)), send(16)] == [PROBE, PROBE, WHOLE]
 
 
 def test_overload_does_not_open_the_breaker(send) -> None:

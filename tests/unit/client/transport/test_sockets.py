@@ -175,7 +175,7 @@ async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at
 
 
 async def test_a_probe_tries_three_connections_to_one_address(send, monkeypatch) -> None:
-    for name, value in {"_MAX_PAUSE_S": 0.0, "_MIN_PROBE_S": DEADLINE_S}.items():
+    for name, value in {"_MAX_PAUSE_S": 0.0, "_PROBE_S": DEADLINE_S, "_PROBE_SILENCE_S": DEADLINE_S}.items():
         monkeypatch.setattr(f"raftsched.client.transport.breaker.{name}", value)
     refuse = refusal(Code.UNAVAILABLE, "NO_QUORUM")
     async with JobsNode() as node:
@@ -187,6 +187,38 @@ async def test_a_probe_tries_three_connections_to_one_address(send, monkeypatch)
         with pytest.raises(NoQuorum):
             await send(note)
         assert len(node.requests) == 1 + 3
+
+
+def probing(app: Worker, monkeypatch: pytest.MonkeyPatch, silence_s: float) -> None:
+    """Opens the application's circuit breaker, so that its next send is a probe."""
+    for name, value in {"_MAX_PAUSE_S": 0.0, "_PROBE_S": DEADLINE_S, "_PROBE_SILENCE_S": silence_s}.items():
+        monkeypatch.setattr(f"raftsched.client.transport.breaker.{name}", value)
+    monkeypatch.setattr("raftsched.client.transport.breaker._JOIN_S", DEADLINE_S)
+    with pytest.raises(NoQuorum), app._current_route().breaker.guard(DEADLINE_S):
+        raise NoQuorum
+
+
+@pytest.mark.parametrize("sends", [1, 3])
+async def test_a_node_that_responds_gets_all_of_a_probes_time(send, sends: int, monkeypatch) -> None:
+    monkeypatch.setattr(sockets.SocketPool, "_first_attempt_s", lambda *_: 0.0)
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy:
+        app, note = application(proxy.address)
+        probing(app, monkeypatch, DEADLINE_S)
+        await asyncio.gather(*(send(note) for _ in range(sends)))
+        assert len(node.jobs) == sends >= proxy.connections
+
+
+async def test_a_probe_ends_at_the_first_silent_node_and_the_next_one_tries_another(send, monkeypatch) -> None:
+    async with JobsNode() as node, FaultyProxy(node.address) as first, FaultyProxy(node.address) as second:
+        app, note = application(first.address, second.address)
+        probing(app, monkeypatch, EXPIRING_S)
+        for proxy in (first, second):
+            proxy.may_connect.clear()
+        for probes in (1, 2):
+            with pytest.raises(Unavailable, match="timed out"):
+                await send(note)
+            await eventually(lambda probes=probes: first.connections + second.connections == probes)
+        assert first.connections == second.connections
 
 
 async def test_a_lost_connection_has_an_unknown_outcome_and_a_refused_one_has_not(send, monkeypatch) -> None:
