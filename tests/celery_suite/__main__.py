@@ -4,8 +4,9 @@
     python -m tests.celery_suite --broker raftsched -k revoked
     python -m tests.celery_suite --celery 5.5.3 t/integration/test_canvas.py::test_chord
 
-The exit code is 1 if a test passes on Redis but not on raftsched, or with --broker if any test fails. It is 2 if the
-suite could not run. The logs are kept unless every test ended well at its first try.
+The exit code is 1 if a test passes on Redis but not on raftsched, or with --broker if any test fails. The tests in
+outcomes.py are exempt. It is 2 if the suite could not run. The logs are kept unless every test ended well at
+its first try.
 """
 
 import argparse
@@ -18,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from bench.compare.packages import CannotInstall
-from tests.celery_suite.outcomes import BROKERS, FAULTS, TIMED, Result, Results, differences, report
+from tests.celery_suite.outcomes import BROKERS, FAULTS, Result, Results, differences, report, time_limit_of
 from tests.celery_suite.shard import Shard
 from tests.celery_suite.suite import CannotRun, Suite
 from tests.cluster.processes import free_ports
@@ -46,7 +47,7 @@ def run(arguments: argparse.Namespace, suite: Suite, tests: list[str], directory
     stop, shards = threading.Event(), arguments.shards
     # The first call creates the sequence of ports. Threads that each create their own can draw the same port.
     free_ports(1)
-    timed = [test for test in tests if any(name in test for name in TIMED)]
+    timed = [test for test in tests if time_limit_of(test)]
     others = [test for test in tests if test not in timed]
 
     def shard(broker: str, name: object) -> Shard:

@@ -21,3 +21,13 @@ def test_a_listed_test_may_only_be_skipped() -> None:
     redis = results(**{skips: Outcome.PASSED, fails: Outcome.PASSED})
     raftsched = results(**{skips: Outcome.SKIPPED, fails: Outcome.FAILED})
     assert differences({"redis": redis, "raftsched": raftsched}) == [fails]
+
+
+def test_a_test_with_a_fixed_time_limit_may_fail_but_not_hang_or_crash() -> None:
+    timed = [f"test_tasks.py::test_trace_log_arguments::{name}" for name in "abc"]
+    tests = [*timed, "test_canvas.py::test_group::test_large_group_of_another_kind"]
+    redis = results(**dict.fromkeys(tests, Outcome.PASSED))
+    outcomes = Outcome.FAILED, Outcome.TIMED_OUT, Outcome.CRASHED, Outcome.FAILED
+    raftsched = results(**dict(zip(tests, outcomes, strict=True)))
+    assert differences({"redis": redis, "raftsched": raftsched}) == sorted(tests[1:])
+    assert differences({"raftsched": raftsched}) == sorted(tests[1:])
