@@ -4,6 +4,8 @@ import asyncio
 import os
 
 from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Worker
+from raftsched.client.messages.failure_reports import Report, ReportedFailure
+from raftsched.model.celery_tasks import retry_message
 
 # The worker's command line replaces this placeholder address.
 app = Worker(["127.0.0.1:1"])
@@ -24,6 +26,13 @@ async def send(context: Context) -> bytes:
     if bounce := context.json().get("bounce"):
         raise ConnectionRefusedError(bounce)
     return context.payload
+
+
+@app.handler("cards.charge")
+async def charge(context: Context) -> None:
+    """Fails as a Celery worker does whose task has sent its retry. The payload is the id of that job."""
+    context.progress("", message=retry_message(int(context.json())))
+    raise ReportedFailure(Report("the bank is down", permanent=True, retry_after_ms=600_000, cancels=True))
 
 
 @app.handler("warehouse.step")

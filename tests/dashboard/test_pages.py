@@ -2,11 +2,12 @@
 
 import re
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.shop import Shop, from_now
+from tests.dashboard.shop import Shop, empty_shop, from_now
 from tests.dashboard.visitor import Visitor
 
 pytestmark = pytest.mark.cluster
@@ -57,6 +58,21 @@ def test_the_overview_leads_to_the_failing_step(visitor: Visitor, shop: Shop) ->
     visitor.sees("column return_reason is missing", within=problem)
     problem.get_by_role("link").first.click()
     visitor.sees("Dead letter", within=visitor.heading)
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_the_overview_leads_to_the_waiting_retry_of_a_celery_task(visitor: Visitor, tmp_path: Path) -> None:
+    with empty_shop(tmp_path / "cluster") as shop:
+        shop.job("first", "cards.charge", payload=2)
+        retry = shop.job("retry", "cards.charge", run_at=from_now(minutes=10))
+        shop.start_worker("cards", queues=("default",))
+        shop.run_of("1", "FAILED")
+        visitor.open(shop.url)
+        problems = visitor.card("Problems")
+        visitor.sees("the bank is down", "all retrying", within=problems)
+        link = problems.get_by_role("link", name="is the retry of a task that has failed")
+        expect(link).to_have_attribute("href", re.compile(f"jobs/{retry}$"))
+        visitor.leave()
 
 
 def test_a_job_shows_the_settings_that_the_node_lists(visitor: Visitor, shop: Shop, name: str) -> None:

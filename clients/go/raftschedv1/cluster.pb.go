@@ -1655,7 +1655,8 @@ type HealthProblem struct {
 	Error string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
 	// The name of a broken or absent worker. Since 0.6.0.
 	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
-	// The id of the FailureGroup of execution_id, if that has failed. Since 0.6.0.
+	// The id of the FailureGroup of execution_id, if that has failed. If job_id is the retry of a Celery task, there is
+	// no execution_id, and this is the group of the run before it. Since 0.6.0.
 	FailureGroup  string `protobuf:"bytes,19,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

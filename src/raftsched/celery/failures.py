@@ -8,6 +8,7 @@ from celery import Task
 from celery.exceptions import Ignore, Reject, Retry
 from celery.utils.time import maybe_make_aware
 
+from raftsched.celery import retries
 from raftsched.celery.protocol import End, Outcome
 from raftsched.client.messages.failure_reports import (
     LAST_ATTEMPT_CLASS,
@@ -31,15 +32,16 @@ def task_failure(error: BaseException, info: ExceptionInfo | None) -> Outcome:
 def note_retry(task: Task, retry: Retry, info: ExceptionInfo) -> None:
     """Describes a retry's cause in the task's own process. `info` then takes that to the main process.
 
-    Pickling would drop an error that the task was only handling, and the main process may be unable to import it. A
-    retry without a cause is only polling.
+    The main process may be unable to import the error. A retry that was given no exception is only polling, even if
+    the task was handling one, as in `except NotReady: raise self.retry()`.
     """
-    cause, when = retry.__context__ if retry.exc is None else retry.exc, retry.when
+    cause, when = retry.exc, retry.when
     if isinstance(when, datetime):
         when = (maybe_make_aware(when) - datetime.now(UTC)).total_seconds()
     if isinstance(cause, BaseException) and not isinstance(cause, (Retry, Ignore, *task.throws)):
         delay_s = when if isinstance(when, int | float) else 0.0
-        info.raftsched_outcome = failure(End.HANDED_OVER, cause, info)._replace(delay_s=delay_s)
+        outcome = failure(End.HANDED_OVER, cause, info)
+        info.raftsched_outcome = outcome._replace(delay_s=delay_s, retry_job=retries.job_of(task))
 
 
 def noted_retry(info: ExceptionInfo | None) -> Outcome | None:

@@ -7,6 +7,7 @@ them into the message's properties, like any option of `apply_async`.
 from celery import current_task
 
 from raftsched.celery.messages import Message
+from raftsched.celery.retries import is_retry
 
 _OPTIONS = ("argsrepr", "kwargsrepr")
 # The end of both names.
@@ -29,9 +30,8 @@ def without_reprs(message: Message) -> Message:
 
 def keep_hidden_in_retry(message: Message) -> Message:
     """Returns the message with the running task's `argsrepr` and `kwargsrepr` if it is its retry, which drops them."""
-    headers = message["headers"]
-    if not current_task or (current_task.name, current_task.request.id) != (headers.get("task"), headers.get("id")):
+    if not is_retry(message):
         return message
-    earlier, properties = current_task.request.properties or {}, message["properties"]
+    earlier, headers, properties = current_task.request.properties or {}, message["headers"], message["properties"]
     lost = {name: earlier[name] for name in _OPTIONS if earlier.get(name) is not None and properties.get(name) is None}
     return message | {"headers": headers | lost, "properties": properties | lost}

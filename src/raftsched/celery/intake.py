@@ -44,6 +44,7 @@ from raftsched.celery.options import handler_of
 from raftsched.celery.protocol import CANCELLED, READ_WITHIN_S, RETURNED, SUCCEEDED, Call, End, Lease, Outcome, Setup
 from raftsched.client import ReceivedBroadcasts
 from raftsched.client.worker.session_records import Record, create_blank_anywhere
+from raftsched.model.celery_tasks import revoke_key
 
 logger = logging.getLogger(__name__)
 
@@ -638,7 +639,7 @@ def _settle_earlier_run(delivery: Delivery) -> Outcome | None:
 
 
 def _claim_call(delivery: Delivery) -> Call:
-    return "claim", delivery.lease, delivery.start_key, revokes.key_of(delivery.request.id)
+    return "claim", delivery.lease, delivery.start_key, revoke_key(delivery.request.id)
 
 
 def _blank_record() -> Record | None:

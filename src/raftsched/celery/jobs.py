@@ -11,11 +11,11 @@ from raftsched.celery.options import Options, handler_of
 from raftsched.client.messages.fields import set_time
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.model import limits
+from raftsched.model.celery_tasks import ID_LABEL
 from raftsched.v1.job_pb2 import BACKOFF_EXPONENTIAL, CreateJobRequest, Job, RetryPolicy
 
 # Every job of a Celery message has this label, and a task's job has its id under ID_LABEL.
 LABELS = {"sender": "celery"}
-ID_LABEL = "celery.id"
 # The handler of a message whose headers name no task: one for a custom consumer, or one of task protocol 1.
 _PLAIN_HANDLER = "celery.message"
 # Attempts are used only when Celery requeues a task whose process has died or timed out. The task runs up to ten times.

@@ -22,8 +22,8 @@ BODY_MAX_BYTES = 512 * 1024 * 1024
 _SENDING_S = 3_600.0
 
 
-def send(broker: Broker, message: Message, queue: str, request_id: str) -> bool:
-    """Stores the body, and creates the job. Returns False if another message has used the request id."""
+def send(broker: Broker, message: Message, queue: str, request_id: str) -> int | None:
+    """Stores the body, creates the job, and returns its id. Returns None if another message has used the request id."""
     if len(body := messages.body_of(message)) > BODY_MAX_BYTES:
         raise _too_large(body, BODY_MAX_BYTES)
     if not broker.may_have_key_values():
@@ -40,13 +40,13 @@ def send(broker: Broker, message: Message, queue: str, request_id: str) -> bool:
     if time.monotonic() - began_s > _SENDING_S / 2:
         raise BrokerUnavailable(f"storing a message of {len(body):,} bytes has taken too long")
     if (job_id := broker.create(request)) is None:
-        return False
+        return None
     try:
         broker.write_keys([KeyWrite.join(REGISTRY, reference, b"%d" % job_id, keep=inf)])
     except (BrokerUnavailable, RaftschedError) as error:
         # The send has succeeded, and must not be reported as failed.
         logger.warning("the body of the job %d may be kept for an hour longer than needed: %s", job_id, error)
-    return True
+    return job_id
 
 
 def _too_large(body: bytes, limit_bytes: int, condition: str = "") -> InvalidField:

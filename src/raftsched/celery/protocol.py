@@ -90,8 +90,9 @@ class Outcome(NamedTuple):
     end: End
     text: str = ""
     classes: tuple[str, ...] = ()
-    # For HANDED_OVER: the time until the retry is due.
+    # For HANDED_OVER: the time until the retry is due, and its job; 0 if the task has sent none.
     delay_s: float = 0.0
+    retry_job: int = 0
 
 
 SUCCEEDED, CANCELLED, RETURNED = Outcome(End.SUCCEEDED), Outcome(End.CANCELLED), Outcome(End.RETURNED)

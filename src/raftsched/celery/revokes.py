@@ -9,27 +9,19 @@ its countdown is. It also applies to those of the next three hours, such as a re
 how long a Celery worker remembers a revoke, and after that an application may use the id again.
 """
 
-import hashlib
 import time
 from collections.abc import Iterable
 
 from raftsched.celery.messages import Message
-from raftsched.model import limits
+from raftsched.model.celery_tasks import revoke_key
 
 # The property of a message that has the time of its send, in seconds since the epoch.
 SENT_PROPERTY = "timestamp"
-_PREFIX = "celery/revoked/"
-
-
-def key_of(task_id: object) -> str:
-    key = f"{_PREFIX}{task_id}"
-    is_valid = len(key) <= limits.DEDUP_KEY_MAX_LENGTH and key.isprintable() and "/" not in key[len(_PREFIX) :]
-    return key if is_valid else _PREFIX + hashlib.sha256(key.encode(errors="replace")).hexdigest()
 
 
 def keys_of(task_ids: Iterable[object]) -> dict[str, bytes]:
     """Returns the keys and values that revoke these tasks now."""
-    return dict.fromkeys(map(key_of, task_ids), b"%d" % time.time())
+    return dict.fromkeys(map(revoke_key, task_ids), b"%d" % time.time())
 
 
 def applies(revoke: bytes | None, message: Message) -> bool:

@@ -13,7 +13,7 @@ from kombu import Connection, serialization
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
-from raftsched.celery import broadcasts, joining, messages, refusals, revokes, sends
+from raftsched.celery import broadcasts, joining, messages, refusals, retries, revokes, sends
 from raftsched.celery.bindings import QueueBinding, bindings_for, digest
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
@@ -97,10 +97,18 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         """Creates the message's job, once for each `request_id`. Returns False if another message has used that id."""
         broker = self.connection.broker
         try:
-            return broker.create(broker.request_for(message, queue, request_id)) is not None
+            request = broker.request_for(message, queue, request_id)
         except NeedsParts:
+            request = None
+        if request is not None:
+            job = broker.create(request)
+        else:
             from raftsched.celery import large_messages
-        return large_messages.send(broker, message, queue, request_id)
+
+            job = large_messages.send(broker, message, queue, request_id)
+        if job is not None:
+            retries.note_sent(message, job)
+        return job is not None
 
     def _route(self, exchange: str, routing_key: str) -> dict[str, str]:
         """Returns the queues of a message, each with the suffix of its request id.

@@ -20,9 +20,9 @@ from raftsched.cli.printing.output import console, print_json
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import ExplainReason, Explanation, JobNotFound, JobOrder, SyncClient
+from raftsched.model.celery_tasks import ID_LABEL
 from raftsched.model.zones import zone
 
-_CELERY_ID_LABEL = "celery.id"
 # Labels have no index, and a mistyped name is searched for as well.
 _SEARCH_S = 5.0
 
@@ -102,7 +102,7 @@ def _explain_name(client: SyncClient, name: str, time_zone: str) -> Explanation:
             return client.explain(job, time_zone=time_zone)
     except TimeoutError:
         message = f"gave up the search for a job with the Celery id {name!r} after {_SEARCH_S:g} s"
-        label = shlex.quote(f"{_CELERY_ID_LABEL}={name}")
+        label = shlex.quote(f"{ID_LABEL}={name}")
         advice = f"search all jobs with: raftsched job list --namespace {client.namespace} --label {label}"
         if isinstance(known, JobNotFound):
             message = f"no job has this name; {message}"
@@ -121,7 +121,7 @@ def _newest_job_of_task(client: SyncClient, task_id: str) -> int | None:
         if time.monotonic() > end_s:
             raise TimeoutError
 
-    labels = {_CELERY_ID_LABEL: task_id}
+    labels = {ID_LABEL: task_id}
     jobs = client.list(labels=labels, order=JobOrder.NEWEST, page_size=1, linearizable=True, on_progress=stop_in_time)
     return next((job.id for job in jobs), None)
 

@@ -95,7 +95,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblem.may_be_older': 'True if the search stopped at since_time, so that the problem may have begun earlier.',
     'raftsched.v1.HealthProblem.error': 'A one-line summary of the latest error.',
     'raftsched.v1.HealthProblem.worker': 'The name of a broken or absent worker. Since 0.6.0.',
-    'raftsched.v1.HealthProblem.failure_group': 'The id of the FailureGroup of execution_id, if that has failed. Since 0.6.0.',
+    'raftsched.v1.HealthProblem.failure_group': 'The id of the FailureGroup of execution_id, if that has failed. If job_id is the retry of a Celery task, there is no execution_id, and this is the group of the run before it. Since 0.6.0.',
     'raftsched.v1.Alarm.message': 'A human-readable description.',
     'raftsched.v1.AlarmKind': 'The cause of an alarm.',
     'raftsched.v1.AlarmKind.ALARM_KIND_CLOCK': "A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.",

@@ -135,6 +135,11 @@ def autoretry_once(self: Task) -> int:
     return int(self.request.retries)
 
 
+@shared_task(name="shop.bank_is_down", autoretry_for=(ConnectionError,), default_retry_delay=600)
+def bank_is_down(_ballast: str) -> None:
+    raise ConnectionError("the bank is down")
+
+
 @shared_task(name="shop.retry_once", bind=True, base=_ReleasesItsRetry)
 def retry_once(self: Task, name: str) -> int:
     if not self.request.retries:

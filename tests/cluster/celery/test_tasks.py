@@ -11,6 +11,7 @@ from celery import Celery, chain, chord, states
 from kombu import Exchange, Queue
 
 from raftsched.client import InvalidField, JobState, Worker
+from raftsched.model import limits
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
@@ -58,6 +59,23 @@ def test_a_retry_is_a_failed_run_only_if_it_has_a_cause(served: Shop) -> None:
         ids = sorted(job.last_execution_id for job in served.jobs(retried.id))
         found = [(one.state, one.error_class, one.attempt) for one in map(served.client.get_execution, ids)]
         assert found == [first, ("SUCCEEDED", "", 1)]
+
+
+@pytest.mark.parametrize("ballast_bytes", [0, limits.PAYLOAD_MAX_BYTES])
+def test_health_names_the_waiting_retry_until_it_is_revoked(served: Shop, ballast_bytes: int) -> None:
+    def named() -> list[int]:
+        problems = served.client.health(linearizable=True).problems
+        return [one.job_id for one in problems if one.handler == "shop.bank_is_down" and one.kind == "FAILING"]
+
+    result = served.send("bank_is_down", "x" * ballast_bytes)
+    found = until(named)
+    first, retry = served.jobs(result.id)
+    assert found == [retry.id]
+    assert served.client.explain(first.id).command == f"raftsched why {retry.id}"
+    result.revoke()
+    until(lambda: not named())
+    for job in (first, retry):
+        served.client.cancel(job.id)
 
 
 def test_a_task_can_requeue_itself(served: Shop) -> None:

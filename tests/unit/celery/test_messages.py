@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from raftsched.celery import messages, revokes
 from raftsched.celery.protocol import Frames, frame
+from raftsched.model.celery_tasks import revoke_key
 
 VALUES = st.recursive(st.none() | st.integers() | st.text(), lambda inner: st.lists(inner, max_size=3), max_leaves=5)
 
@@ -63,7 +64,7 @@ def test_only_an_eta_after_the_executions_time_is_changed(eta: str | None, limit
 def test_a_revoked_id_can_be_used_again_after_three_hours(sent_hours_later: float, applies: bool) -> None:
     ((key, value),) = revokes.keys_of(["4711"]).items()
     message = message_of(b"") | {"properties": {revokes.SENT_PROPERTY: int(value) + sent_hours_later * 3_600}}
-    assert (key, revokes.applies(value, message)) == (revokes.key_of("4711"), applies)
+    assert (key, revokes.applies(value, message)) == (revoke_key("4711"), applies)
 
 
 @given(st.lists(st.tuples(st.text(), st.binary())), st.integers(1, 100))

@@ -37,23 +37,16 @@ def outcome_of(retry: Retry, handled: Exception | None = None) -> Outcome:
 @pytest.mark.parametrize("cause", [None, "a text", KeyError("listed in throws")])
 def test_a_retry_without_an_unexpected_cause_is_no_failure(cause: object) -> None:
     assert outcome_of(Retry(exc=cause, when=5)).end is End.SUCCEEDED
+    assert outcome_of(Retry(exc=cause, when=5), OSError("not ready")).end is End.SUCCEEDED
 
 
 def test_a_retry_is_reported_with_its_cause_and_its_delay() -> None:
-    for outcome in (outcome_of(Retry(exc=OSError("down"), when=600)), outcome_of(Retry(when=600), OSError("down"))):
-        assert (outcome.end, outcome.classes[0], outcome.delay_s) == (End.HANDED_OVER, "OSError", 600)
-        assert outcome.text.startswith("OSError: down\n")
+    outcome = outcome_of(Retry(exc=OSError("down"), when=600))
+    assert (outcome.end, outcome.classes[0], outcome.delay_s) == (End.HANDED_OVER, "OSError", 600)
+    assert outcome.text.startswith("OSError: down\n")
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     for eta in (tomorrow, tomorrow.replace(tzinfo=None)):
         assert outcome_of(Retry(exc=OSError(), when=eta)).delay_s == pytest.approx(86_400, abs=600)
-
-
-def test_only_the_description_of_a_handled_error_leaves_the_tasks_process() -> None:
-    class OfAPlugin(Exception):
-        def __reduce__(self) -> str:
-            raise AssertionError("the error was pickled")
-
-    assert "OfAPlugin: down" in outcome_of(Retry(), OfAPlugin("down")).text
 
 
 def test_the_signal_for_a_cancelled_task_raises_nothing() -> None:

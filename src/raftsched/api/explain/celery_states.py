@@ -13,12 +13,12 @@ from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.executions import error_line
 from raftsched.common import masking
 from raftsched.model import limits
+from raftsched.model.celery_tasks import ID_LABEL
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord
 from raftsched.state.queries.key_values import changed_keys
 from raftsched.store.executions.dedup_rows import Name
 from raftsched.v1.explain_pb2 import Explanation
 
-_ID_LABEL = "celery.id"
 _TEXT_MAX_LENGTH = 4_000
 # The reasons of the states that come with an error. Any other state but SUCCESS is that of a running task.
 _ERROR_REASONS = {"FAILURE": "FAILED", "RETRY": "BACKOFF", "REVOKED": "CANCELLED"}
@@ -28,7 +28,7 @@ _STATE = re.compile(rb'(?s)(?:\A(?:\{"|.\xa6|\x80.{10}\}\x94\(\x8c\x06)|\n)statu
 
 def explain_task_of(ctx: ExplainContext, job: JobRecord | None) -> list[Explanation]:
     """Returns [] unless the job is a Celery task with a stored state."""
-    task_id = job and job.row.labels.get(_ID_LABEL)
+    task_id = job and job.row.labels.get(ID_LABEL)
     return explain_task(ctx, job.profile.namespace, task_id) if job and task_id else []
 
 
@@ -58,7 +58,7 @@ def explain_task_named_like(ctx: ExplainContext, job: JobRecord) -> list[Explana
     found = explain_task(ctx, job.profile.namespace, job.row.name)
     for fact in found:
         fact.remedy = "The task's id is also this job's name. List the task's own jobs."
-        label = shlex.quote(f"{_ID_LABEL}={job.row.name}")
+        label = shlex.quote(f"{ID_LABEL}={job.row.name}")
         fact.command = f"raftsched job list --namespace {job.profile.namespace} --label {label}"
     return found
 

@@ -21,6 +21,7 @@ from raftsched.model.phrases import counted, rough_duration
 from raftsched.model.retry import CIRCUIT_OPEN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
+from raftsched.state.queries.handovers import retry_job_of
 from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
@@ -121,17 +122,29 @@ def _awaiting_retry(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
         )
     if row.flags & rows.HANDED_OVER:
-        summary = f"{subject} failed: {error_line(row.error)}"
-        remedy = f"its worker has sent the retry as another job, which is due {when}"
-        return make_explanation(
-            "BACKOFF", summary, remedy, until_ms=row.changed_ms, error=row.error, error_class=_error_class(ctx, record)
-        )
+        return _handed_over(ctx, record, subject, "BACKOFF", until_ms=row.changed_ms)
     return make_explanation(
         "BACKOFF",
         f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",
         until_ms=row.changed_ms,
+        error=row.error,
+        error_class=_error_class(ctx, record),
+    )
+
+
+def _handed_over(
+    ctx: ExplainContext, record: ExecutionRecord, subject: str, reason: str, until_ms: int | None = None
+) -> Explanation:
+    row, job = record.row, retry_job_of(ctx.view, record.id)
+    retry = f"job {job}" if job else "another job or execution"
+    return make_explanation(
+        reason,
+        f"{subject} failed, and its worker has sent the retry as {retry}: {error_line(row.error)}",
+        "look at that retry; cancelling this execution does not stop it",
+        f"why {job}" if job else "",
+        until_ms=until_ms,
         error=row.error,
         error_class=_error_class(ctx, record),
     )
@@ -150,8 +163,7 @@ def _cancelled(
 ) -> Explanation:
     row = record.row
     if row.flags & rows.HANDED_OVER:
-        summary = f"{subject} failed, and its worker has sent the retry as another job: {error_line(row.error)}"
-        return make_explanation("CANCELLED", summary, error=row.error, error_class=_error_class(ctx, record))
+        return _handed_over(ctx, record, subject, "CANCELLED")
     if has_missed_deadline(ctx.view, row):
         deadline = format_duration(settings.start_deadline_ms)
         return make_explanation(

@@ -115,11 +115,13 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         failed, since_ms, is_partial = streak_of(view, first)
         if failed > 1:
             predicate = f"has failed in {'at least ' if is_partial else ''}{failed:,} runs in a row"
+        elif first.is_retry:
+            predicate = "is the retry of a task that has failed"
         else:
             predicate = "has failed" if is_dead else "has failed, and is being retried"
         subject = f"The step {names.title}" if step else _job(view, first.id, profile.handler)
         summary = f"{subject}{place} {predicate}."
-    return problem(
+    described = problem(
         "FAILING",
         summary,
         "Read the latest error, fix the cause, then replay." if is_dead else "Read the latest error; retries continue.",
@@ -136,6 +138,18 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         step=step,
         error=error_of(execution_row),
     )
+    if first.is_retry:
+        _point_to_retry(view, first, described)
+    return described
+
+
+def _point_to_retry(view: View, job: FailingJob, described: HealthProblem) -> None:
+    """The failed execution belongs to an earlier job, and cancelling it would stop nothing. So it is not named."""
+    job_row, group = job_table.get(view, keys.pack_id(job.id)), failure_group_of(view, *job.latest)
+    assert job_row is not None
+    described.queue = get_profile(view, job_row[rows.JOB_PROFILE]).queue
+    described.execution_id, described.failure_group = 0, group.id if group else ""
+    described.command = f"raftsched why {job.id}"
 
 
 def _command_task(view: View, job: FailingJob, handler: str) -> str:

@@ -20,6 +20,7 @@ from raftsched.client.errors import ExecutionFinished, Unavailable
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.session import Session
+from raftsched.model.celery_tasks import retry_message
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.limits import BACKOFF_MAX_MS
 from raftsched.model.retry import RETURNED_CLASS
@@ -258,6 +259,9 @@ class Leases:
         """Ends the handler in the way that the outcome asks for."""
         text = truncate(outcome.text)
         if outcome.end is End.HANDED_OVER and context.location[0].batch.allows_start_claims:
+            if outcome.retry_job:
+                # The value stays empty. A next lease would take any other as a fresh key, and start the task again.
+                context.progress("", message=retry_message(outcome.retry_job))
             delay_ms = round(min(max(1, outcome.delay_s * 1000), BACKOFF_MAX_MS))
             raise ReportedFailure(Report(text, True, outcome.classes, retry_after_ms=delay_ms, cancels=True))
         if outcome.end in (End.SUCCEEDED, End.HANDED_OVER):

@@ -76,7 +76,7 @@ function problemList(problems, { reading, groups }) {
   const isCovered = reading.pending || groups.length > 0;
   /** @param {Api.HealthProblem} one */
   const isRepeated = (one) =>
-    (shown.has(one.failure_group) && !isMinor(one)) ||
+    (shown.has(one.failure_group) && !isMinor(one) && !isWaitingRetry(one)) ||
     (one.kind === "FAILING" && reading.pending) ||
     (one.kind === "DEAD_LETTERS" && isCovered) ||
     (one.kind === "ALERT" && problems.some((other) => explains(other, one)));
@@ -132,6 +132,12 @@ const mayFailWith = ({ kind, failure_group, handler }, { id, handlers }) =>
  * @param {Api.HealthProblem} problem
  */
 const isMinor = ({ kind, failure_group, queue }) => kind === "FAILING" && !!failure_group && !queue;
+
+/**
+ * Whether the problem names the job of a Celery retry. The row of its cause leads only to the run that was left behind.
+ * @param {Api.HealthProblem} problem
+ */
+const isWaitingRetry = ({ job_id, execution_id }) => !!job_id && !execution_id;
 
 /** @param {Api.HealthProblem} problem */
 const minorProblem = ({ summary, next_step, failure_group }) => minorLine(summary, prose(next_step), failure_group);

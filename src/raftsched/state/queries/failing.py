@@ -3,6 +3,8 @@
 A job is failing while an execution that has failed is still being retried. A dead letter that has been neither replayed
 nor discarded counts too: until the job succeeds again, or for a day if the job is a one-off. The execution index, which
 lists executions by state, lets the search skip any number of successes without reading them.
+
+If a worker has sent the retry as another job, that job is the failing one, until it ends (handovers.py).
 """
 
 from dataclasses import dataclass
@@ -11,6 +13,7 @@ from typing import NamedTuple
 
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.handovers import is_handover, waiting_retries
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.progress import Found, take
 from raftsched.store import keys, rows
@@ -25,6 +28,9 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 MAX_FOUND = 2_000
 MAX_WORK = 30_000
 _FOUND_WORK = 20
+# A further search finds the handovers whose retries have become due. They are among the cancelled executions, and most
+# of their retries have long ended, so only the newest are read.
+_MAX_CANCELLED = 500
 # How many executions of a job are read to find a later success, and to find the start of a streak of failures.
 _RECOVERY_LINKS = 10
 MAX_STREAK_LINKS = 1_000
@@ -35,7 +41,8 @@ class FailingJob:
     """A failing job. `latest` is its newest failed execution, and `since_ms` the start of that one's first failed
     attempt.
 
-    `workflow` is 0 unless the job is a workflow's step.
+    `workflow` is 0 unless the job is a workflow's step. If `is_retry`, the job is the retry of another job, to which
+    `latest` belongs.
     """
 
     id: int
@@ -44,6 +51,7 @@ class FailingJob:
     workflow: int
     since_ms: int
     has_dead_letter: bool
+    is_retry: bool = False
 
 
 class Failing(NamedTuple):
@@ -76,18 +84,26 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
     )
     found = sorted(dead.items + waiting.items + in_flight.items, reverse=True)
     jobs: dict[int, FailingJob | None] = {}
-    for execution, execution_row in filter(lambda one: _has_failed(one[1]), found):
+    for execution, execution_row in filter(lambda one: _has_failed(one[1]) and not is_handover(one[1]), found):
         job = rows.number_at(execution_row, rows.EXECUTION_JOB)
         if (known := jobs.get(job)) is not None:
             known.has_dead_letter |= _is_dead(execution_row)
         elif job not in jobs or not _is_dead(execution_row):
             jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
+    ended = ExecutionFilter(states=["EXECUTION_STATE_CANCELLED"])
+    scan = newest_first(view, ended, view.state().executions, only_failed=True)
+    cancelled = take(scan, limit=_MAX_CANCELLED, max_cost=MAX_WORK)
+    retries = waiting_retries(view, [one for one in waiting.items + cancelled.items if is_handover(one[1])])
+    for job, handover in retries.waiting.items():
+        if jobs.get(job) is None:
+            jobs[job] = FailingJob(job, handover, False, 0, _began_ms(handover[1]), False, is_retry=True)
     # The search among PENDING, LEASED and RUNNING executions must read all ready executions, so a large backlog spends
     # its budget even without failures. That alone does not make the result partial: a retry that it misses is found
     # among the FAILED executions if it fails again.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
-    return Failing([job for job in jobs.values() if job is not None], is_partial, work)
+    work += cancelled.examined + _FOUND_WORK * len(cancelled.items) + retries.work
+    return Failing([job for job in jobs.values() if job is not None], is_partial or retries.is_partial, work)
 
 
 def streak_of(view: View, job: FailingJob) -> Streak:
