@@ -103,9 +103,19 @@ def socket_error(code: int) -> OSError:
     return OSError(code, os.strerror(code))
 
 
+def tune_socket(connected: socket.socket, level: int, option: int, value: int) -> None:
+    """Sets an option without which the connection still works, so that a refusal is no error.
+
+    Emulators and sandboxes lack some options. macOS refuses all of them once the peer has reset the connection, which
+    the next read or write reports.
+    """
+    with contextlib.suppress(OSError):
+        connected.setsockopt(level, option, value)
+
+
 def detect_lost_peer(connected: socket.socket, after_s: int) -> None:
     """Makes the connection fail if the other machine stops responding, even while the connection is idle."""
-    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    tune_socket(connected, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE", after_s),
         ("TCP_KEEPINTVL", 1),
@@ -113,20 +123,31 @@ def detect_lost_peer(connected: socket.socket, after_s: int) -> None:
         ("TCP_USER_TIMEOUT", after_s * 1_000),
     ):
         if (option := getattr(socket, name, None)) is not None:
-            connected.setsockopt(socket.IPPROTO_TCP, option, value)
+            tune_socket(connected, socket.IPPROTO_TCP, option, value)
 
 
 def retransmissions(connected: socket.socket) -> int | None:
     """Returns None unless TCP waits for the retransmission of lost data, and then how often its timer has expired.
 
-    Only Linux tells. Loss that TCP repairs while acknowledgements keep arriving, as under congestion, does not count.
+    Only Linux tells, and not under every emulator: QEMU's user mode returns just the first four bytes of TCP_INFO. Loss
+    that TCP repairs while acknowledgements keep arriving, as under congestion, does not count.
     """
     if sys.platform != "linux":
         return None
-    state, timeouts, silent_ms = _TCP_INFO.unpack(
-        connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-    )
+    try:
+        state, timeouts, silent_ms = _TCP_INFO.unpack(
+            connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        )
+    except (OSError, struct.error):
+        return None
     return timeouts if (timeouts or state >= _TCP_CA_RECOVERY) and silent_ms >= _STALLED_AFTER_MS else None
+
+
+def tcp_adapts_packet_size() -> bool:
+    """Whether TCP retries with smaller packets after 3 s of retransmissions; see tcp_mtu_probing in Linux's tcp(7)."""
+    with contextlib.suppress(OSError):
+        return Path("/proc/sys/net/ipv4/tcp_mtu_probing").read_bytes().strip() != b"0"
+    return False
 
 
 def wait_for_socket(descriptor: int, timeout_s: float, to_write: bool) -> bool:

@@ -11,5 +11,5 @@ runs Raft and writes the state.
 * Members and learners: `membership`, `membership_changes`, `roster`.
 * A node with an empty disk: `bootstrap` (start a cluster, or join one) and `recovery` (rejoin safely).
 * Snapshots and log compaction: `snapshots`, `snapshot_sender`, `snapshot_receiver`.
-* Connections between nodes: `tcp_peers`, `peer_connection`, `peer_handshake`, `peer_auth`.
+* Connections between nodes: `tcp_peers`, `peer_connection`, `peer_handshake`, `peer_auth`, `mtu_probe`.
 """

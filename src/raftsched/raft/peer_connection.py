@@ -9,6 +9,8 @@ import socket
 import ssl
 import struct
 import time
+from collections.abc import Callable
+from enum import Enum, auto
 from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
@@ -29,6 +31,9 @@ HANDSHAKE_TIMEOUT_S = 5.0
 LOST_AFTER_S = 5
 # Where the system tells, it is dropped as soon as this many retransmissions in a row are due: after 1.4 s on a LAN.
 LOST_AFTER_RETRANSMISSIONS = 3
+# This limit replaces both while TCP is about to repair a wrong MTU, where a new connection would only start over. Linux
+# first lowers the packet size after 3 s on a LAN, and again at each further retransmission.
+LOST_BEHIND_WRONG_MTU_AFTER_S = 30
 # A node's peer port is its client port plus this number, or minus it if the sum would exceed 65535.
 PEER_PORT_DISTANCE = 10_000
 # Stands in for a missing or invalid port. Connecting to it fails.
@@ -38,6 +43,13 @@ _READ_BYTES = 1 << 18
 # A read from a TLS socket returns at most one record, of up to this size.
 _TLS_RECORD_BYTES = 1 << 14
 _SIZE = struct.Struct(">I")
+
+
+class Stall(Enum):
+    """Whether a connection with unacknowledged data may still recover, or should be replaced."""
+
+    WAITING = auto()
+    LOST = auto()
 
 
 def peer_address(address: str) -> tuple[str, int]:
@@ -73,8 +85,11 @@ class PeerConnection:
         # Framed messages that the socket has not accepted yet, and received bytes that have not been parsed yet.
         self._unsent = bytearray()
         self._received = bytearray()
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        system.tune_socket(connected, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         system.detect_lost_peer(connected, LOST_AFTER_S)
+        self._lost_after_s = LOST_AFTER_S
+        # The monotonic time at which the current series of retransmission timeouts was first seen, or None.
+        self._stalled_since_s: float | None = None
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -141,9 +156,24 @@ class PeerConnection:
     def unsent_bytes(self) -> int:
         return len(self._unsent)
 
-    def retransmissions(self) -> int | None:
-        """See `system.retransmissions`."""
-        return system.retransmissions(self._socket)
+    def check_stall(self, tcp_will_repair: Callable[[float], bool]) -> Stall | None:
+        """Returns None unless TCP waits for a retransmission. It must be called several times a second.
+
+        `tcp_will_repair` is that of the link's `MtuProbe`.
+        """
+        timeouts = system.retransmissions(self._socket)
+        if not timeouts:
+            self._stalled_since_s = None
+        elif self._stalled_since_s is None:
+            self._stalled_since_s = time.monotonic()
+        awaits_repair = self._stalled_since_s is not None and tcp_will_repair(self._stalled_since_s)
+        lost_after_s = LOST_BEHIND_WRONG_MTU_AFTER_S if awaits_repair else LOST_AFTER_S
+        if lost_after_s != self._lost_after_s:
+            self._lost_after_s = lost_after_s
+            system.detect_lost_peer(self._socket, lost_after_s)
+        if timeouts is None:
+            return None
+        return Stall.LOST if timeouts >= LOST_AFTER_RETRANSMISSIONS and not awaits_repair else Stall.WAITING
 
     def put(self, message: peer_pb2.PeerMessage) -> None:
         """Buffers a message for the next `send`."""

@@ -14,10 +14,13 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from hmac import compare_digest
+from typing import Literal
 
 from raftsched.common import system
 from raftsched.internal.v1 import peer_pb2
+from raftsched.raft.mtu_probe import PROBE_EVERY_S, MtuProbe
 from raftsched.raft.peer_auth import PREAMBLE_BYTES, SECRET_PREFIX, PeerAuth
 from raftsched.raft.peer_connection import HANDSHAKE_TIMEOUT_S, PeerConnection, peer_address
 
@@ -27,11 +30,6 @@ logger = logging.getLogger(__name__)
 FIRST_BACKOFF_S, BACKOFF_FACTOR, LONGEST_BACKOFF_S = 0.1, 1.1, 1.0
 # The shortest time that a dial waits for TCP's handshake.
 _LEAST_CONNECT_S = 0.25
-# While a peer is connected, its MTU is probed this often. A probe waits until a lost packet would have been
-# retransmitted twice: this long on a LAN, and this many round trips on a slower network.
-PROBE_EVERY_S, PROBE_WAIT_S, _PROBE_ROUND_TRIPS = 2.0, 0.7, 8
-# A probe sends one full packet of these bytes. They are no handshake, so the peer just closes the connection.
-_PROBE = b"\xff" * 10_000
 # The most inbound handshakes in progress. A real node finishes its handshake at once, so the oldest one is the least
 # likely to be a node's, and is dropped at the limit.
 MAX_PENDING_HANDSHAKES = 64
@@ -44,9 +42,9 @@ class PeerDialer:
 
     `on_response` is called on that thread with the connection and each response. After a Welcome it takes over the
     connection; after a Refusal the connection is already closed. The thread is started once and kept, because starting
-    one for each redial could fail while the process is out of threads.
+    one for each redial could fail while the process is out of threads. Between dials, it runs the probes of `mtu`.
 
-    The core thread calls `dial` and `stop`, which touch only `_dial_delays` and `_is_stopped`. The dialer's thread owns
+    The core thread calls `dial` and `stop`, which touch only `_requests` and `_is_stopped`. The dialer's thread owns
     `_logged_problem`, and `_connect_s`, which is how long TCP's last successful handshake took.
     """
 
@@ -67,20 +65,19 @@ class PeerDialer:
         self._on_response = on_response
         self._logged_problem = ""
         self._connect_s = _LEAST_CONNECT_S
-        # What the latest probe has found. Any thread may read it.
-        self.drops_large_packets = False
         self._is_stopped = threading.Event()
-        # One item for each call of `dial`: the seconds to wait before the first attempt. None stops the thread.
-        self._dial_delays: queue.SimpleQueue[float | None] = queue.SimpleQueue()
+        # The thread's work. A number is a call of `dial`: the seconds to wait before the first attempt. None stops it.
+        self._requests: queue.SimpleQueue[float | Literal["probe"] | None] = queue.SimpleQueue()
+        self.mtu = MtuProbe(partial(connect, address, LONGEST_BACKOFF_S), partial(self._requests.put, "probe"))
         threading.Thread(target=self._run, name=f"dial-{to}", daemon=True).start()
 
     def dial(self, after_s: float = 0.0) -> None:
-        self._dial_delays.put(after_s)
+        self._requests.put(after_s)
 
     def stop(self) -> None:
         """Stops dialing. An attempt in flight may still call `on_response`."""
         self._is_stopped.set()
-        self._dial_delays.put(None)
+        self._requests.put(None)
 
     def _run(self) -> None:
         while (wait_s := self._probe_until_dial()) is not None:
@@ -105,11 +102,12 @@ class PeerDialer:
         return min(max(backoff_s, _LEAST_CONNECT_S, 4 * self._connect_s), HANDSHAKE_TIMEOUT_S)
 
     def _probe_until_dial(self) -> float | None:
-        """Returns the next item of `_dial_delays`."""
+        """Returns the next item of `_requests` that is not a probe."""
         while True:
             with suppress(queue.Empty):
-                return self._dial_delays.get(timeout=PROBE_EVERY_S)
-            self.drops_large_packets = _drops_large_packets(self._address)
+                if (request := self._requests.get(timeout=PROBE_EVERY_S)) != "probe":
+                    return request
+            self.mtu.run()
 
     def _try_once(self, connect_within_s: float) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
@@ -188,8 +186,10 @@ class PeerListener:
 
     def close(self) -> None:
         self._is_stopped = True
-        # The shutdown interrupts the blocked `accept`, which closing alone does not.
-        self._listener.shutdown(socket.SHUT_RDWR)
+        # On Linux, only a shutdown interrupts the blocked `accept`. macOS refuses to shut a listening socket down, and
+        # there the close interrupts it.
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
     def _run(self) -> None:
@@ -199,6 +199,9 @@ class PeerListener:
             except (OSError, RuntimeError) as error:
                 if self._is_stopped:
                     return
+                if isinstance(error, ConnectionAbortedError):
+                    # macOS reports a connection that was reset before it was accepted, as by a health check.
+                    continue
                 # The process may be out of file descriptors or threads. Some will be released, so the loop waits and
                 # retries.
                 logger.warning("cannot accept a connection", extra={"error": str(error)})
@@ -253,24 +256,6 @@ class PeerListener:
         raise ConnectionError("the peer has none of this node's cluster secrets")
 
 
-def _drops_large_packets(address: tuple[str, int]) -> bool:
-    """Whether a connection opens, but then carries no full packet, as behind a wrong MTU.
-
-    An idle cluster sends nothing that large, so the fault would stay hidden until the link is needed. The probe has a
-    connection of its own, because it would block Raft's, on which small messages still pass.
-    """
-    began_s = time.monotonic()
-    # Any other failure shows on Raft's connection too.
-    with suppress(*_DIAL_ERRORS), connect(address, LONGEST_BACKOFF_S) as probe:
-        probe.settimeout(max(PROBE_WAIT_S, _PROBE_ROUND_TRIPS * (time.monotonic() - began_s)))
-        probe.sendall(_PROBE[: probe.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)])
-        try:
-            probe.recv(1)
-        except TimeoutError:
-            return bool(system.retransmissions(probe))
-    return False
-
-
 def connect(address: tuple[str, int], within_s: float = HANDSHAKE_TIMEOUT_S) -> socket.socket:
     """Connects without keeping a node on this machine from listening on the connection's source port.
 
@@ -278,7 +263,7 @@ def connect(address: tuple[str, int], within_s: float = HANDSHAKE_TIMEOUT_S) -> 
     """
     connected = socket.create_connection(address, within_s)
     connected.settimeout(HANDSHAKE_TIMEOUT_S)
-    connected.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    system.tune_socket(connected, socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     return connected
 
 

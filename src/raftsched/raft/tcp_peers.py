@@ -20,7 +20,7 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
-from raftsched.raft.peer_connection import LOST_AFTER_RETRANSMISSIONS, PeerConnection, peer_address, split_address
+from raftsched.raft.peer_connection import PeerConnection, Stall, peer_address, split_address
 from raftsched.raft.peer_handshake import FIRST_BACKOFF_S, PeerDialer, PeerListener
 from raftsched.raft.ports import PeerNode, PeerTransport
 
@@ -236,14 +236,14 @@ class TcpPeers(PeerTransport):
     def check_stalls(self) -> set[int]:
         stalled = set()
         for outbound in self._outbound.values():
-            if outbound.connection is not None and (timeouts := outbound.connection.retransmissions()) is not None:
+            if outbound.connection and (stall := outbound.connection.check_stall(outbound.dialer.mtu.tcp_will_repair)):
                 stalled.add(outbound.to)
-                if timeouts >= LOST_AFTER_RETRANSMISSIONS:
+                if stall is Stall.LOST:
                     self._reconnect(outbound, "its data is not acknowledged")
         return stalled
 
     def peers_behind_wrong_mtu(self) -> set[int]:
-        return {number for number, outbound in self._outbound.items() if outbound.dialer.drops_large_packets}
+        return {number for number, outbound in self._outbound.items() if outbound.dialer.mtu.drops_large_packets}
 
     def flush(self) -> None:
         while self._unflushed:

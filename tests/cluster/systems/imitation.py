@@ -12,6 +12,7 @@ import fcntl
 import importlib
 import os
 import resource
+import select
 import socket
 import struct
 import sys
@@ -22,7 +23,7 @@ _NOT_ON_MACOS = {
     "sched_getscheduler sched_setscheduler waitid",
     "resource": "RUSAGE_THREAD",
     "select": "epoll",
-    "socket": "TCP_KEEPIDLE TCP_USER_TIMEOUT",
+    "socket": "TCP_INFO TCP_KEEPIDLE TCP_USER_TIMEOUT",
     "time": "CLOCK_BOOTTIME",
 }
 _NOT_ON_WINDOWS = {
@@ -70,7 +71,14 @@ def _imitate_windows() -> None:
     asyncio.new_event_loop = asyncio.events.new_event_loop = _ProactorLike
 
 
+def _was_reset(connection: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(connection, select.POLLERR)
+    return any(events & select.POLLERR for _, events in poll.poll(0))
+
+
 def _imitate_macos(system: types.ModuleType) -> None:
+    linux_socket = socket.SocketType
     linux_fcntl, linux_killpg, linux_setrlimit = fcntl.fcntl, os.killpg, resource.setrlimit
 
     def darwin_fcntl(descriptor, command, argument=0):
@@ -97,6 +105,16 @@ def _imitate_macos(system: types.ModuleType) -> None:
             raise ValueError("current limit exceeds maximum limit")
         linux_setrlimit(kind, limits)
 
+    def darwin_shutdown(self, how):
+        # A socket that listens, or whose connection has ended, is "not connected", as `getpeername` reports on Linux.
+        self.getpeername()
+        linux_socket.shutdown(self, how)
+
+    def darwin_setsockopt(self, *arguments):
+        if _was_reset(self):
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        linux_socket.setsockopt(self, *arguments)
+
     def proc_pidinfo(_pid, _flavor, _argument, fields, size):
         fields[1] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1_024
         return size
@@ -104,6 +122,7 @@ def _imitate_macos(system: types.ModuleType) -> None:
     fcntl.F_FULLFSYNC = 51
     fcntl.fcntl, os.killpg, resource.setrlimit = darwin_fcntl, darwin_killpg, darwin_setrlimit
     socket.TCP_KEEPALIVE = 4
+    socket.socket.shutdown, socket.socket.setsockopt = darwin_shutdown, darwin_setsockopt
     system._libc().proc_pidinfo = proc_pidinfo
 
 

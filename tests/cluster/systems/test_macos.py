@@ -36,6 +36,25 @@ with LocalCluster(app) as cluster:
     cluster.run_until_idle()
     assert sent.result() == "hello, Ada"
 """
+PEER_PORT = """
+import socket, struct, sys
+from raftsched.raft.peer_connection import PeerConnection
+from raftsched.raft.peer_handshake import PeerListener
+from raftsched.common import system
+
+listener = PeerListener(sys.argv[1], auth_methods=tuple, on_inbound=print)
+listener.open()
+listener.close()
+
+with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as dialed:
+    with server.accept()[0] as accepted:
+        accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    assert system.wait_for_socket(dialed.fileno(), 10, to_write=False)
+    try:
+        PeerConnection(dialed).receive_blocking()
+    except ConnectionResetError:
+        print("reset")
+"""
 # The command needs time to clean up after SIGTERM.
 COMMAND = "(trap 'sleep 0.2; touch {0}/cleaned; exit' TERM; touch {0}/started; while :; do sleep 0.05; done); true"
 
@@ -47,6 +66,11 @@ def mac(tmp_path: Path) -> Computer:
 
 def test_storage_calls_and_the_test_kit_work(mac: Computer) -> None:
     mac.run("-c", STORAGE + TEST_KIT)
+
+
+def test_the_peer_port_closes_and_a_reset_is_reported_as_one(mac: Computer) -> None:
+    (port,) = free_ports(1)
+    assert mac.run("-c", PEER_PORT, f"127.0.0.1:{port}") == "reset\n"
 
 
 def test_dev_runs_process_and_shell_handlers(mac: Computer) -> None:

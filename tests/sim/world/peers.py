@@ -5,7 +5,7 @@ from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
-from raftsched.raft import peer_handshake
+from raftsched.raft import mtu_probe, peer_handshake
 from raftsched.raft.peer_connection import LOST_AFTER_RETRANSMISSIONS
 from raftsched.raft.ports import PeerNode, PeerTransport
 from tests.sim.world.network import Connection, Network
@@ -13,7 +13,7 @@ from tests.sim.world.timeline import SECOND_US
 
 FIRST_BACKOFF_US = round(peer_handshake.FIRST_BACKOFF_S * SECOND_US)
 LONGEST_BACKOFF_US = round(peer_handshake.LONGEST_BACKOFF_S * SECOND_US)
-PROBED_WITHIN_US = round((peer_handshake.PROBE_EVERY_S + peer_handshake.PROBE_WAIT_S) * SECOND_US)
+PROBED_WITHIN_US = round((mtu_probe.PROBE_EVERY_S + mtu_probe.PROBE_WAIT_S) * SECOND_US)
 
 
 class SimPeers(PeerTransport):

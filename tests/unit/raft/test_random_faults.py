@@ -53,7 +53,7 @@ def test_one_seed_is_one_history(tmp_path: Path) -> None:
 
 
 # These modules use real threads and sockets, and the simulator replaces them.
-NOT_SIMULATED = {"background.py", "peer_connection.py", "peer_handshake.py", "peer_auth.py"}
+NOT_SIMULATED = {"background.py", "mtu_probe.py", "peer_connection.py", "peer_handshake.py", "peer_auth.py"}
 
 
 def test_no_module_of_this_layer_reads_a_clock_or_draws_a_number_by_itself() -> None:

@@ -29,7 +29,7 @@ class ByteStream:
         self._pid = os.getpid()
         self._socket = socket.socket(family, socket.SOCK_STREAM)
         self._socket.setblocking(False)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        system.tune_socket(self._socket, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     async def connect(self, address: Any, deadline_s: float) -> None:
         code = self._socket.connect_ex(address)
