@@ -176,7 +176,7 @@ async def run_command(
     second cancellation. The call ends only when they are gone. Raises CommandStopped at one of the `limits`.
     """
     variables, resources = await asyncio.to_thread(lambda: (pam_files.variables(), pam_files.resource_limits(account)))
-    variables |= {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
+    variables |= {"SHELL": _DEFAULT_SHELL, "PATH": _search_path(variables.get("PATH", "")), "HOME": account.home}
     variables.update(environment or {})
     variables.update(LOGNAME=account.name, USER=account.name)
     home = variables["HOME"]
@@ -205,6 +205,15 @@ async def run_command(
             raise asyncio.CancelledError
         status = running.result()
     return CommandResult(status, bytes(output.tail), output.seen, output.stderr_tail())
+
+
+def _search_path(of_system: str) -> str:
+    """Returns the PATH of /etc/environment, which Ubuntu's cron passes on, followed by the defaults that it lacks.
+
+    Debian's cron ignores that PATH, so there it may well be unusable alone, like "$PATH:/opt/bin", which is not
+    expanded. Empty entries are dropped, since they would mean the working directory.
+    """
+    return ":".join(dict.fromkeys(filter(None, f"{of_system}:{DEFAULT_PATH}".split(":"))))
 
 
 def _start_supervisor(given: IO[bytes], output: "_Output", record: int | None) -> socket.socket:

@@ -72,6 +72,13 @@ async def test_crontab_settings_change_the_environment_but_not_the_name(account:
     assert end.output_tail.decode() == f"b c/{account.name}/{account.name}/{environment['PATH']}\n"
 
 
+async def test_ubuntus_path_reaches_a_command_unchanged(account: Account, tmp_path: Path) -> None:
+    path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/games:/usr/local/games:/snap/bin"
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/environment").write_text(f'PATH="{path}"\n')
+    assert (await run_command("echo $PATH", account=account)).result().decode() == f"{path}\n"
+
+
 async def test_a_command_gets_the_systems_variables_and_limits(account: Account, tmp_path: Path) -> None:
     (etc := tmp_path / "etc").joinpath("security").mkdir(parents=True)
     (etc / "environment").write_text("A=system\nB=system\nPATH=/nowhere\nUSER=somebody\n")
@@ -83,7 +90,7 @@ async def test_a_command_gets_the_systems_variables_and_limits(account: Account,
     assert end.result().decode().split() == [
         "system",
         "own",
-        shell_process.DEFAULT_PATH,
+        f"/nowhere:{shell_process.DEFAULT_PATH}",
         account.name,
         "300",
         "120",
