@@ -1,6 +1,6 @@
 """Formats lists, counts, times, durations and callers for human-readable messages."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 
 from raftsched.model.durations import format_duration
@@ -8,6 +8,8 @@ from raftsched.model.limits import DAY_MS, HOUR_MS, SECOND_MS
 from raftsched.model.zones import TICKS_END_MS, zone
 from raftsched.v1 import audit_pb2
 
+# How a `zone_data_warning` begins.
+ZONE_DATA_DIFFERS = "the time zone database differs between the nodes"
 # Numbered as in cron.
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
@@ -16,6 +18,23 @@ def listed(items: Iterable[str], word: str = "and") -> str:
     """Joins one or more items: "a, b and c"."""
     *first, last = items
     return f"{', '.join(first)} {word} {last}" if first else last
+
+
+def differing(by_node: Mapping[int, str]) -> str:
+    """Returns "a on node 1 and node 3; b on node 2", or "" if all nodes have the same value."""
+    nodes: dict[str, list[str]] = {}
+    for node, value in sorted(by_node.items()):
+        nodes.setdefault(value, []).append(f"node {node}")
+    return "; ".join(f"{value} on {listed(names)}" for value, names in nodes.items()) if len(nodes) > 1 else ""
+
+
+def zone_data_warning(releases: Mapping[int, str]) -> str:
+    """Returns a warning if the nodes' releases of the tz database differ, and otherwise ""."""
+    values = differing(releases)
+    return values and (
+        f"{ZONE_DATA_DIFFERS} ({values}), so a change of leader can skip or repeat a tick; install the same version of"
+        " tzdata on all nodes, and restart them"
+    )
 
 
 def counted(count: int, noun: str) -> str:

@@ -3,13 +3,19 @@
 from collections.abc import Iterator, Mapping
 
 from raftsched.model.durations import format_duration
-from raftsched.model.phrases import listed, rough_size
+from raftsched.model.phrases import differing, rough_size, zone_data_warning
 from raftsched.model.retention import SizeBudget
+from raftsched.model.zones import database_version
 from raftsched.node.config import NodeConfig
+
+_ZONE_DATA = "time_zone_database"
 
 
 def shared_settings(config: NodeConfig) -> str:
-    """Returns a line "KEY=VALUE" for each of those settings. The keys are those of the settings file."""
+    """Returns a line "KEY=VALUE" for each of those settings. The keys are those of the settings file.
+
+    The release of the tz database counts as a setting too.
+    """
     retention = config.retention
     durations_ms = {
         "session_ttl": config.session_ttl_ms,
@@ -27,19 +33,21 @@ def shared_settings(config: NodeConfig) -> str:
         "retention.dead_letter_quota": str(retention.dead_letter_quota),
         "retention.audit_records": str(retention.audit_records),
         "retention.max_size": _budget(retention.max_size),
+        _ZONE_DATA: database_version(),
     }
     return "\n".join(map("=".join, values.items()))
 
 
 def disagreements(by_node: Mapping[int, str]) -> Iterator[str]:
     """Yields a warning for each key with several values in the nodes' `shared_settings`. A node may lack any key."""
-    by_key: dict[str, dict[str, list[str]]] = {}
+    by_key: dict[str, dict[int, str]] = {}
     for node, settings in sorted(by_node.items()):
         for key, _, value in (line.partition("=") for line in settings.splitlines()):
-            by_key.setdefault(key, {}).setdefault(value, []).append(f"node {node}")
+            by_key.setdefault(key, {})[node] = value
+    if warning := zone_data_warning(by_key.pop(_ZONE_DATA, {})):
+        yield warning
     for key, nodes in by_key.items():
-        if len(nodes) > 1:
-            values = "; ".join(f"{value} on {listed(names)}" for value, names in nodes.items())
+        if values := differing(nodes):
             yield f"the setting {key} differs between the nodes ({values}), so a change of leader can change it"
 
 

@@ -35,6 +35,7 @@ from raftsched.client import (
 )
 from raftsched.client.enums.health import HealthProblemKind
 from raftsched.client.errors import RaftschedError
+from raftsched.model.phrases import ZONE_DATA_DIFFERS, zone_data_warning
 
 # These status fields describe the responding node rather than the cluster.
 _NODE_FIELDS = {
@@ -166,7 +167,13 @@ def _split_warnings(status: ClusterStatus) -> tuple[list[str], list[str]]:
 
 def _node_warnings(reports: list[NodeReport]) -> list[str]:
     """A warning that several nodes give, such as one about their settings, appears once."""
-    return [*dict.fromkeys(warning for one in reports if one.status for warning in _split_warnings(one.status)[0])]
+    statuses = {one.id: one.status for one in reports if one.status}
+    warnings = [*dict.fromkeys(warning for one in statuses.values() for warning in _split_warnings(one)[0])]
+    # Nodes before 1.0.0 tell their tz database only to clients, so the nodes' own comparison may be incomplete.
+    releases = {node: one.time_zone_database for node, one in statuses.items() if one.time_zone_database}
+    if about_zones := zone_data_warning(releases):
+        return [*(warning for warning in warnings if not warning.startswith(ZONE_DATA_DIFFERS)), about_zones]
+    return warnings
 
 
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:
