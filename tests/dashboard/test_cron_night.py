@@ -23,7 +23,7 @@ HARMLESS_LINES = """
 # name: flush
 * * * * * test -e /no/spool && echo flushing
 # name: pause
-* * * * * grep -q maintenance /dev/null && echo pausing
+* * * * * [ -e /no/maintenance ] && echo pausing
 # harmless: 24
 * * * * * echo some files vanished; exit 24
 # stderr: ignore

@@ -1,8 +1,9 @@
-"""A model of a host's crontab, written from docs/crontabs.md, is compared with the state machine minute by minute.
+"""A model of a host's crontab, written from docs/crontabs.md and docs/alerts.md, is compared with the state machine.
 
-The host comes and goes, and its commands take no time.
+The two are compared minute by minute. The host comes and goes, and its commands take no time.
 """
 
+import json
 import random
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,28 +13,89 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1.command_pb2 import CloseSession, KeepNotes
+from raftsched.model import alerts as alert_limits
 from raftsched.model import levels
+from raftsched.state.queries.feed import FeedFilter, read_batch
+from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER, ALERT_KIND_STANDARD_ERROR
+from raftsched.v1.event_pb2 import EVENT_TYPE_ALERT_RAISED
 from raftsched.v1.worker_pb2 import Note
 from tests.soak import seeds
+from tests.unit.state.support.alerts import put_rule
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
 
 HOUR_MS = 60 * MINUTE_MS
 PERIODS_MINUTES = (7, 25, 45, 60, 90, 200)
-# How a command can end, and whether its line then has an alert for its standard error. None leaves that as it was.
-HAS_ALERT_AFTER = {"clean": False, "standard error": True, "failure": None}
+# What commands write. `{}` stands for a value that changes with each run.
+HARMLESS = ("took {} s", "pid {} is slow", "dump: keine Verbindung", "leftover exited with return code 1")
+ALARMING = "dump[{}]: error: no database"
+GUARD, SCRIPT = "test -e flag && backup", "sh backup"
+
+
+@dataclass
+class OpenAlert:
+    text: set[str]
+    sent_ms: int
+    is_minor: bool = False
+    # The times of the repeats for a harmless new line.
+    counted_ms: list[int] = field(default_factory=list)
+
+    def is_repeated_by(self, text: set[str], now_ms: int) -> bool:
+        new, self.text = text - self.text, text
+        was_minor, self.is_minor = self.is_minor, False
+        if was_minor or ALARMING in new:
+            return True
+        if new and sum(now_ms - time_ms < 24 * HOUR_MS for time_ms in self.counted_ms) < 5:
+            self.counted_ms.append(now_ms)
+            return True
+        return now_ms - self.sent_ms >= 20 * HOUR_MS
 
 
 @dataclass
 class Line:
     period_ms: int
+    command: str
+    # How likely a run is to end unlike the one before.
+    fickleness: float
     # The ticks since the host last took its work.
     missed_ms: list[int] = field(default_factory=list)
-    has_alert: bool = False
+    # The latest run's exit status, and its lines of output.
+    status: int = 0
+    output: list[str] = field(default_factory=list)
+    # By kind.
+    alerts: dict[int, OpenAlert] = field(default_factory=dict)
+    messages: int = 0
 
     def take_runnable_ticks(self, now_ms: int) -> list[int]:
         """Returns the ticks of which exactly one must run now, unless there are none."""
         runnable, self.missed_ms = [tick_ms for tick_ms in self.missed_ms if now_ms - tick_ms < HOUR_MS], []
         return runnable
+
+    def run(self, rng: random.Random, now_ms: int) -> None:
+        if not self.messages or rng.random() < self.fickleness:
+            if not self.messages or rng.random() < 0.2:
+                self.status = rng.choice((0, 1, 1, 2))
+            self.output = rng.sample([*HARMLESS, ALARMING], rng.choice((0, 1, 1, 1, 2, 2, 2)))
+        if self.status:
+            is_minor = (self.command, self.status, self.output) == (GUARD, 1, [])
+            self._report(ALERT_KIND_DEAD_LETTER, {self.heading, *self.output}, now_ms, is_minor=is_minor)
+            return
+        self.alerts.pop(ALERT_KIND_DEAD_LETTER, None)
+        if self.output:
+            self._report(ALERT_KIND_STANDARD_ERROR, {*self.output}, now_ms)
+        else:
+            self.alerts.pop(ALERT_KIND_STANDARD_ERROR, None)
+
+    @property
+    def heading(self) -> str:
+        return f"exit status {self.status}, {'output:' if self.output else 'no output'}"
+
+    def _report(self, kind: int, text: set[str], now_ms: int, *, is_minor: bool = False) -> None:
+        if kind not in self.alerts:
+            self.alerts[kind] = OpenAlert(text, now_ms, is_minor)
+        elif is_minor or not self.alerts[kind].is_repeated_by(text, now_ms):
+            return
+        self.alerts[kind].sent_ms = now_ms
+        self.messages += 1
 
 
 def run_commands(node: Node, session: int, lines: dict[int, Line], rng: random.Random) -> None:
@@ -42,22 +104,29 @@ def run_commands(node: Node, session: int, lines: dict[int, Line], rng: random.R
     assert sorted(leased.jobs) == [job for job in lines if runnable[job]], "another line runs"
     for execution, job in zip(leased.executions, leased.jobs, strict=True):
         assert node.execution(execution).scheduled_for_ms in runnable[job]
-        if (end := rng.choice([*HAS_ALERT_AFTER])) == "failure":
-            node.fail(leased.token, [execution], permanent=True)
-            continue
-        if end == "standard error":
-            node.do(KeepNotes(notes=[Note(token=leased.token, execution_id=execution, warning="no database")]))
-        node.ack(leased.token, [execution])
-        lines[job].has_alert = bool(HAS_ALERT_AFTER[end])
+        line, index = lines[job], node.machine.applied_index
+        before = line.messages
+        line.run(rng, node.now_ms)
+        output = [one.format(execution) for one in line.output]
+        if line.status:
+            node.fail(leased.token, [execution], permanent=True, error="\n".join([line.heading, *output]))
+        else:
+            node.do(KeepNotes(notes=[Note(token=leased.token, execution_id=execution, warning="\n".join(output))]))
+            node.ack(leased.token, [execution])
+        sent = read_batch(node.machine.view(), index, FeedFilter(frozenset({EVENT_TYPE_ALERT_RAISED}))).events
+        assert [one.alert.job_id for one in sent] == [job] * (line.messages - before), "other messages are sent"
 
 
 def compare(node: Node, seed: int) -> None:
     rng, lines, session = random.Random(seed), {}, 0
     settings = {"handler": "shell.run", "start_deadline_ms": HOUR_MS, "labels": {"crontab.source": "root"}}
-    for period_ms in (minutes * MINUTE_MS for minutes in PERIODS_MINUTES):
-        (job,) = node.create(every_ms=period_ms, **settings)
-        lines[job] = Line(period_ms)
-    for _ in range(600):
+    node.do(put_rule(ALERT_KIND_DEAD_LETTER))
+    for minutes, fickleness in zip(PERIODS_MINUTES, (1, 0.3, 0, 0, 0.3, 0), strict=True):
+        line = Line(minutes * MINUTE_MS, rng.choice((GUARD, SCRIPT)), fickleness)
+        payload = json.dumps({"command": line.command}).encode()
+        (job,) = node.create(every_ms=line.period_ms, payloads=[payload], **settings)
+        lines[job] = line
+    for _ in range(27 * 60):
         for line in lines.values():
             line.missed_ms += [node.now_ms] * ((node.now_ms - START_MS) % line.period_ms == 0)
         # A run may expire at the instant of a tick, and the node may handle either first.
@@ -72,8 +141,8 @@ def compare(node: Node, seed: int) -> None:
             run_commands(node, session, lines, rng)
         if rng.random() < 1 / 100:
             node.drop_memory()
-        alerts = node.machine.alerts.open.values()
-        assert sorted(alert.job_id for alert in alerts) == [job for job, line in lines.items() if line.has_alert]
+        alerts = sorted((alert.job_id, alert.kind) for alert in node.machine.alerts.open.values())
+        assert alerts == sorted((job, kind) for job, line in lines.items() for kind in line.alerts)
         node.advance(MINUTE_MS)
     node.check()
 
@@ -85,8 +154,15 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 
 @pytest.mark.parametrize("seed", seeds(3, 40))
-def test_a_returning_host_runs_one_missed_tick_and_a_line_has_one_alert(node: Node, seed: int) -> None:
+def test_a_returning_host_runs_one_missed_tick_and_alerts_are_sent_by_the_rule(node: Node, seed: int) -> None:
     compare(node, seed)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("REPEATS_PER_DAY", 6), ("REMINDER_MS", 30 * HOUR_MS)])
+def test_other_repeats_are_detected(node: Node, monkeypatch: pytest.MonkeyPatch, limit: str, value: int) -> None:
+    monkeypatch.setattr(alert_limits, limit, value)
+    with pytest.raises(AssertionError, match="other messages"):
+        compare(node, 0)
 
 
 def test_a_tick_that_gives_way_to_a_stale_run_is_detected(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.model.handler_sets import SHELL_HANDLER
-from raftsched.state.rules.alerts import standard_error
+from raftsched.state.rules.alerts import repeats, standard_error
 from tests.sim.actors import client
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
@@ -21,7 +21,15 @@ def only_commands(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_no_error_in_a_success_goes_without_an_alert() -> None:
     # With this seed, a step of a workflow has a warning too.
-    assert "STANDARD_ERROR" in simulate(2, settings=SETTINGS).summary
+    summary = simulate(2, settings=SETTINGS).summary
+    assert "STANDARD_ERROR" in summary
+    assert "repeats" in summary
+
+
+def test_a_missing_repeat_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repeats, "new_lines", lambda *_: [])
+    with pytest.raises(Violation, match="was not repeated"):
+        simulate(2, settings=SETTINGS)
 
 
 @pytest.mark.parametrize(("rule", "text"), [("note_warning", "without an alert"), ("resolve_cleared", "outlasted")])

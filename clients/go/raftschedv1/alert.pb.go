@@ -361,7 +361,8 @@ type Alert struct {
 	Handler string `protobuf:"bytes,13,opt,name=handler,proto3" json:"handler,omitempty"`
 	// The node that an alarm is about, if any.
 	Node uint32 `protobuf:"varint,14,opt,name=node,proto3" json:"node,omitempty"`
-	// The time from which the threshold was measured.
+	// The time from which the threshold was measured. For a command's failure or standard error: the time at which the
+	// alert was last repeated.
 	SinceTime  *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
 	SkipReason SkipReason             `protobuf:"varint,16,opt,name=skip_reason,json=skipReason,proto3,enum=raftsched.v1.SkipReason" json:"skip_reason,omitempty"`
 	// Only for REPEATED_FAILURES.

@@ -29,6 +29,10 @@ OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000
 # While this many alerts STANDARD_ERROR are open, no further one is raised.
 WARNINGS_MAX = 5_000
+# How often new lines of text may repeat a command's open alert, and after how long any bad run repeats it. That is
+# under a day, so that each run of a nightly job does, even if it ends earlier than the night before.
+REPEATS_PER_DAY = 5
+REMINDER_MS = 20 * 60 * 60 * 1000
 RESOLVED_KEPT = 10_000
 DELIVERIES_KEPT = 5_000
 ATTEMPTS_KEPT = 5

@@ -20,6 +20,10 @@ _READ_LINES = 200
 _LAST_LINES = 5
 _BLANKS = " \t\r\n"
 _FLAGS = re.ASCII | re.VERBOSE
+# The first line of a command's error ends in one of these, if the command has written anything.
+_HEADING, _CUT_HEADING = ", output:", ", the end of its output:"
+# So many characters before the end of a shortened line are not compared.
+_CUT_MARGIN = 16
 
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])?")
 # What programs print after the cause: stack frames, excerpts of the source, hints and summaries.
@@ -113,7 +117,7 @@ def cause_line(error: str) -> str:
     first = first.rstrip(_BLANKS)
     if rest and first.endswith(":"):
         # Whether a command's output was cut says nothing about the cause.
-        first = f"{first.replace(', the end of its output:', ', output:')} {_telling_line(rest)}"
+        first = f"{first.replace(_CUT_HEADING, _HEADING)} {_telling_line(rest)}"
     return first[:_READ_LENGTH]
 
 
@@ -141,6 +145,30 @@ def warning_line(warning: str) -> str:
     """Returns the line that stands for what a successful command has written to standard error."""
     lines = warning.split("\n")
     return lines[worst_line(lines)]
+
+
+def new_lines(text: str, previous_text: str) -> list[str]:
+    """Returns the lines of a command's error or warning whose patterns the previous one lacks.
+
+    A worker shortens long output, and the place of the cut moves with the lengths of values. So a line that has lost
+    its beginning is never new, and one that has lost its end is compared only by its beginning.
+    """
+    lines, previous = _lines(text), _lines(previous_text)
+    if text.partition("\n")[0].endswith(_CUT_HEADING):
+        del lines[1:2]
+    if not (changed := [line for line in lines if line not in previous]):
+        return []
+    known = {*map(without_values, previous)}
+
+    def is_known(line: str) -> bool:
+        beginning = without_values(line[:-_CUT_MARGIN].rpartition(" ")[0]) if line.endswith("…") else ""
+        return without_values(line) in known or (bool(beginning) and any(one.startswith(beginning) for one in known))
+
+    return [line for line in changed if line and not is_known(line)]
+
+
+def _lines(text: str) -> list[str]:
+    return [line.strip(_BLANKS)[:_READ_LENGTH] for line in text.replace(_CUT_HEADING, _HEADING, 1).split("\n")]
 
 
 @lru_cache(maxsize=1_024)

@@ -35,6 +35,7 @@ _JOINED = re.compile(r"\*(?:[-+:., ]\*)+")
 SILENT_EXIT = "exit status 1, no output"
 # Redirections of standard error: 2>file, 2>&1, &>file, >&file and |&.
 _HIDES_ERRORS = re.compile(r"2>|&>|>&(?!\d)|\|&")
+_GUARD = re.compile(r"[ \t]*(?:test[ \t]|\[)")
 
 
 class FailureGroup(NamedTuple):
@@ -76,13 +77,17 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
     return FailureGroup(digest.hexdigest(), error_class, pattern, task.name[:LINE_MAX_LENGTH])
 
 
-def minor_group(namespace: str) -> FailureGroup:
-    """Returns the one group of a namespace's crontab lines that have failed as `test … && work` does without work."""
-    task = Task(namespace, "lines that exited with 1 in silence", "minor")
-    return group_of(task, "", SILENT_EXIT)._replace(is_minor=True)
+def silent_exits_id(namespace: str) -> str:
+    """Returns the id of the one group in which release 0.7.0 has all silent exits of a namespace's crontab lines."""
+    return group_of(Task(namespace, "lines that exited with 1 in silence", "minor"), "", SILENT_EXIT).id
 
 
 def is_minor(command: str, error: str) -> bool:
+    """Whether a crontab line has failed as `test … && work` does when it has no work."""
+    return is_silent_exit(command, error) and bool(_GUARD.match(command))
+
+
+def is_silent_exit(command: str, error: str) -> bool:
     """Whether cron would have been silent, and the line cannot have sent an error message elsewhere."""
     return error == SILENT_EXIT and not _HIDES_ERRORS.search(command)
 

@@ -210,6 +210,9 @@ CONDITIONAL_PUTS = 7  # A put can depend on its key's version.
 ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a time zone.
 SHORTER_POINTER_LOG = 7  # Changed pointers that a checkpoint takes in the same command are not written to the log.
 
+REPEATED_ALERTS = 8  # A command's open alert is repeated for a new line of text, and otherwise after 20 hours.
+MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failures, and they are grouped by command.
+
 
 def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""

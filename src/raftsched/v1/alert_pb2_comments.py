@@ -45,7 +45,7 @@ COMMENTS = {
     'raftsched.v1.Alert.execution_id': 'The execution that caused the alert, if any. If this execution stops breaching the rule while another keeps the alert open, the field changes to the other execution.',
     'raftsched.v1.Alert.queue': "The job's queue, or the stalled queue.",
     'raftsched.v1.Alert.node': 'The node that an alarm is about, if any.',
-    'raftsched.v1.Alert.since_time': 'The time from which the threshold was measured.',
+    'raftsched.v1.Alert.since_time': "The time from which the threshold was measured. For a command's failure or standard error: the time at which the alert was last repeated.",
     'raftsched.v1.Alert.failures': 'Only for REPEATED_FAILURES.',
     'raftsched.v1.Alert.error': "The first part of the execution's latest error.",
     'raftsched.v1.Alert.workflow_id': 'Set if the job is a step of a workflow, from cluster level 3 on. workflow_name is empty for an unnamed workflow.',

@@ -28,6 +28,7 @@ from raftsched.model.errors import (
     ReadTimeout,
     UnknownName,
 )
+from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, SHELL_HANDLER
 from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.actors.blocks import BLOCK, BLOCK_EVERY_S, MOST_BLOCKS
 from tests.sim.actors.change_calls import ChangeCalls, check_became_invalid, draw_dependent_settings, draw_policies
@@ -399,6 +400,8 @@ class SimClient(ChangeCalls):
             asked_ms=self._cluster_ms() or self._timeline.true_ms,
             asked_s=self._loop.time(),
         )
+        if record.handler == SHELL_HANDLER:
+            record.settings.labels[CRONTAB_SOURCE_LABEL] = "root"
         now_ms = max(self._timeline.true_ms, self._cluster_ms())
         recurring = sum(1 for job in self._ledger.jobs.values() if job.is_recurring and job.cancel_confirmed_ms is None)
         if depends:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.checker import Run
-from tests.sim.checks.warning_watch import has_warning
+from tests.sim.checks.warning_watch import has_warning, warning_of
 from tests.sim.world.network import Connection
 from tests.sim.world.node import SimNode
 
@@ -134,7 +134,8 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 note = message.ack.notes.add(token=leased.token, execution_id=leased.execution)
                 note.output, note.output_kind = f"a line\n{result.returned}", worker_pb2.OUTPUT_KIND_FINAL
             if has_warning(leased.handler, leased.execution):
-                message.ack.notes.add(token=leased.token, execution_id=leased.execution, warning="dump: no database")
+                warning = warning_of(leased.execution)
+                message.ack.notes.add(token=leased.token, execution_id=leased.execution, warning=warning)
     else:
         message.fail.sequence = sequence
         for result in batch:

@@ -4,6 +4,7 @@ from collections import Counter
 
 from raftsched.model import alerts, levels
 from raftsched.model.alerts import Subject
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.store import id_columns, keys, rows
@@ -11,6 +12,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.records import alert_rows, feed_rows
 from raftsched.v1 import alert_pb2, event_pb2
+from tests.sim.checks.repeat_watch import RepeatWatch
 from tests.sim.checks.warning_watch import WarningWatch
 from tests.sim.world.timeline import Violation
 
@@ -29,6 +31,7 @@ class FeedWatch:
         self._breaches: set[tuple[Subject, int, int]] = set()
         self._messages = 0
         self._warnings = WarningWatch()
+        self._repeats = RepeatWatch()
 
     def execution_written(self, level: int, execution: int, old: bytes | None, new: bytes) -> None:
         if level >= levels.LEVEL_2 and (old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]):
@@ -57,6 +60,7 @@ class FeedWatch:
             raise Violation(f"the feed reports {reported} for an entry that did {self._expected}")
         self._expected.clear()
         self._warnings.succeeded(machine, [one[:2] for one in reported if one[2] == ExecutionState.SUCCEEDED])
+        self._repeats.entry_applied(machine)
         before, self._jobs = self._jobs, machine.count_jobs()
         if before is not None and before + added != self._jobs:
             raise Violation(f"the feed counts {before + added} jobs, and the state {self._jobs}")
@@ -79,6 +83,11 @@ class FeedWatch:
         names = step_name(machine.view(), alert.job_id)
         if machine.level >= levels.LEVEL_3 and names and (alert.workflow_id, alert.step_name) != names[::2]:
             raise Violation(f"alert {alert.id} does not name the step {names}")
+        is_repeat = self._open.get(subject) == alert.id and alert.handler == SHELL_HANDLER
+        self._repeats.sent(machine, alert, is_repeat=is_repeat)
+        if is_repeat:
+            self.raised["repeats"] += 1
+            return
         if subject in self._open:
             raise Violation(f"alert {alert.id} repeats the open alert {self._open[subject]}")
         self._open[subject] = alert.id

@@ -13,6 +13,11 @@ def has_warning(handler: str, execution: int) -> bool:
     return handler == SHELL_HANDLER and execution % 3 != 0
 
 
+def warning_of(execution: int) -> str:
+    """Returns one line. repeat_watch.py relies on its form."""
+    return f"{('dump: error', 'dump: slow', 'dump: busy', 'dump: idle')[execution % 4]} in run {execution}"
+
+
 class WarningWatch:
     """A job's newest success must resolve the alert of any earlier one, and have an alert if it has a warning."""
 

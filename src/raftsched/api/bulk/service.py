@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
-from itertools import islice
+from itertools import islice, takewhile
 
 from raftsched.api.access.guard import call_of, require_queues
 from raftsched.api.calls.field_paths import within
@@ -30,6 +30,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits, payload_text
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField
+from raftsched.model.failure_groups import silent_exits_id
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
 from raftsched.state.queries.pages import Page
@@ -40,6 +41,7 @@ from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
@@ -386,6 +388,22 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))
         else:
             filters.resolved_job_filter(view, action.jobs)
+        if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
+            _refuse_unrelated_commands(view, action.executions)
+
+
+def _refuse_unrelated_commands(view: View, wanted: execution_pb2.ExecutionFilter) -> None:
+    """Raises InvalidField for the group in which release 0.7.0 has the silent exits of all crontab lines."""
+    if not wanted.failure_group or wanted.job_id or wanted.job_name:
+        return
+    prefix = keys.interned(keys.NAMESPACE, "")
+    following = (key for key, _ in rows_beyond(view.cursor(view.tables.interned), prefix))
+    known = (key.removeprefix(prefix).decode() for key in takewhile(lambda key: key.startswith(prefix), following))
+    if wanted.failure_group in map(silent_exits_id, [wanted.namespace] if wanted.namespace else known):
+        raise InvalidField(
+            "is a group of release 0.7.0 that has different commands; give a job too, or an id that `failures` lists",
+            field="filter.failure_group",
+        )
 
 
 def _fingerprint(action: bulk_pb2.BulkAction) -> bytes:

@@ -16,6 +16,7 @@ IN_BACKGROUND = 8_000
 _COSTLY = 100_000
 _REUSED_S_PER_COST = 1e-5
 _MAX_REMEMBERED = 8
+_COUNTING_WAIT_S = 2.0
 
 
 class FailureRanker:
@@ -36,6 +37,23 @@ class FailureRanker:
 
     async def rank(self, wanted: ExecutionFilter, limit: int, read: ReadOptions) -> tuple[Ranking, FailureTable]:
         """Returns the largest groups, and the table that they come from. The state must be as fresh as `read` asks."""
+        await self._refresh(read)
+        table, rankings, key = self._table, self._rankings, (wanted.SerializeToString(), limit)
+        if (ranking := rankings.get(key)) is None:
+            ranking = await asyncio.to_thread(self._ranking, table, wanted, limit)
+            if len(rankings) >= _MAX_REMEMBERED:
+                rankings.clear()
+            rankings[key] = ranking
+        return ranking, table
+
+    async def newest_dead_letters(self, limit: int, read: ReadOptions) -> list[int]:
+        """Returns the ids of the newest dead letters that are not minor. Waits briefly for uncounted failures."""
+        await self._refresh(read)
+        if self._counting is not None:
+            await asyncio.wait([self._counting], timeout=_COUNTING_WAIT_S)
+        return self._table.newest_dead_letters(limit)
+
+    async def _refresh(self, read: ReadOptions) -> None:
         with self._core.store.read() as view:
             index = view.state().applied_index
         needed = index if read.linearizable else read.min_index
@@ -45,13 +63,6 @@ class FailureRanker:
                     await self._update(AT_ONCE)
                     if self._table.uncounted and not self._is_counting():
                         self._counting = asyncio.create_task(self._count_on())
-        table, rankings, key = self._table, self._rankings, (wanted.SerializeToString(), limit)
-        if (ranking := rankings.get(key)) is None:
-            ranking = await asyncio.to_thread(self._ranking, table, wanted, limit)
-            if len(rankings) >= _MAX_REMEMBERED:
-                rankings.clear()
-            rankings[key] = ranking
-        return ranking, table
 
     def _ranking(self, table: FailureTable, wanted: ExecutionFilter, limit: int) -> Ranking:
         with self._core.store.read() as view:

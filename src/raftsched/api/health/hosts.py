@@ -45,7 +45,7 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
         return problem(
             "STANDARD_ERROR",
             f"A command has written to standard error on {hosts}, although it has succeeded: {command}",
-            "Read its output. If that is harmless, write `# stderr: ignore` above its line.",
+            "Read its output, and fix the cause. Remove a harmless warning at its source, as `curl -sS` does.",
             f"execution get {newest.execution_id}",
             since_ms=min(ms_of(alert.raise_time) for alert in alike[case]),
             severe=False,

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from raftsched.api.executions.failure_ranking import FailureRanker
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import add_failure_groups, dead_letter_problems, failing_problems
 from raftsched.api.health.hosts import host_problems, standard_error_problems
@@ -22,7 +23,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.ejections import ejected_workers
-from raftsched.state.queries.failing import failing_jobs
+from raftsched.state.queries.failing import MAX_FOUND, failing_jobs
 from raftsched.state.queries.hosts import hosts_in_trouble
 from raftsched.state.queries.limits import limit_warning
 from raftsched.v1 import cluster_pb2, job_pb2
@@ -38,6 +39,7 @@ class _Scan(NamedTuple):
     """The result of one scan of the replicated state.
 
     `is_partial` says that a search stopped early. `reused_ms` is the time range in which the result may be reused.
+    `is_crowded` says that minor failures have used up part of a search for dead letters that stopped early.
     """
 
     problems: list[HealthProblem]
@@ -46,6 +48,7 @@ class _Scan(NamedTuple):
     applied_index: int
     reused_ms: range
     warning: str = ""
+    is_crowded: bool = False
 
 
 class HealthChecker:
@@ -54,6 +57,7 @@ class HealthChecker:
     def __init__(self, core: Core, wall_ms: Callable[[], int]) -> None:
         self._core = core
         self._wall_ms = wall_ms
+        self._ranker = FailureRanker(core)
         self._scan_lock = asyncio.Lock()
         self._latest = _Scan([], [], is_partial=True, applied_index=0, reused_ms=range(0))
 
@@ -75,6 +79,9 @@ class HealthChecker:
             now_ms = max(self._wall_ms(), known.now_ms)
             if now_ms not in self._latest.reused_ms or read.linearizable or self._latest.applied_index < read.min_index:
                 self._latest = await asyncio.to_thread(self._scan, now_ms)
+                if self._latest.is_crowded:
+                    dead_letters = await self._ranker.newest_dead_letters(MAX_FOUND, read)
+                    self._latest = await asyncio.to_thread(self._scan, now_ms, dead_letters)
             scan = self._latest
         # A grant that expires is announced, but is no problem: short-lived tokens are meant to expire.
         recorded = [one for one in scan.alarms if one.kind != ALERT_KIND_GRANT_EXPIRING]
@@ -102,11 +109,11 @@ class HealthChecker:
             verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index, storage=storage
         )
 
-    def _scan(self, now_ms: int) -> _Scan:
+    def _scan(self, now_ms: int, dead_letters: Sequence[int] = ()) -> _Scan:
         machine = self._core.machine
         with self._core.store.read() as view:
             ejected = ejected_workers(view)
-            failing = without_workers_faults(view, failing_jobs(view, now_ms), ejected)
+            failing = without_workers_faults(view, failing_jobs(view, now_ms, dead_letters), ejected)
             figures = queue_figures(view, machine.queues, now_ms)
             # A host's problem says more than its alarm, or than the problem of its waiting runs.
             hosts, alarms = [*hosts_in_trouble(view, machine)], alerting.open_alarms(view)
@@ -135,4 +142,5 @@ class HealthChecker:
             is_partial |= failing.is_partial or has_unread_reports
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
-            return _Scan(problems, alarms, is_partial, view.state().applied_index, reused_ms, limit_warning(view))
+            index, warning = view.state().applied_index, limit_warning(view)
+            return _Scan(problems, alarms, is_partial, index, reused_ms, warning, failing.is_crowded)

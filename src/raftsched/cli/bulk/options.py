@@ -27,6 +27,8 @@ from raftsched.cli.search.filter_options import (
     job_filter_options,
 )
 from raftsched.client import BulkKind, BulkPreview, SyncClient
+from raftsched.model.failure_groups import earlier_group_of, silent_exits_id
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.phrases import counted
 
 # Even without --wait, the command waits this long, since most actions finish by then.
@@ -128,7 +130,12 @@ def _similar_failures_filter(client: SyncClient, execution_id: int, where: dict[
     model = client.get_execution(execution_id, linearizable=True)
     if not model.failure_group:
         raise Failure(f"execution {execution_id} has no error to compare with", exit_code=USAGE, field="like")
-    return {"namespace": model.namespace, "failure_group": model.failure_group, **where}
+    similar: dict[str, Any] = {"namespace": model.namespace, "failure_group": model.failure_group}
+    # These groups of earlier releases join unrelated commands.
+    mixed = silent_exits_id(model.namespace), earlier_group_of(model.error_class, model.error).id
+    if model.handler == SHELL_HANDLER and model.failure_group in mixed:
+        similar["job"] = model.job_id
+    return similar | where
 
 
 def _run_bulk_action(

@@ -58,7 +58,7 @@ class FailureGroup:
     # Up to 10 workers, the one with the most failures first, and the number of all workers with any.
     workers: tuple[FailedWorker, ...] = ()
     worker_count: int = 0
-    # Whether this is the last group, of the crontab lines that exited with 1 in silence.
+    # Whether a crontab line that begins with `test` or `[` has exited with 1 in silence. Such groups come last.
     is_minor: bool = False
 
 

@@ -112,7 +112,7 @@ function firstRows(rows, noun, show) {
 }
 
 /**
- * Whether a crontab line has exited with 1 in silence, which may just mean that it had nothing to do. A job's runs do
+ * Whether a crontab line that begins with a test has exited with 1 in silence, as it does without work. A job's runs do
  * not name their failure group, so this repeats `is_minor` of model/failure_groups.py.
  * @param {JobRow} row
  */
@@ -120,6 +120,7 @@ const isSilent = ({ status, run, job }) =>
   status === "FAILED" &&
   run?.error === "exit status 1, no output" &&
   "crontab.source" in job.labels &&
+  /^[ \t]*(test[ \t]|\[)/.test(commandOf(job)?.command ?? "") &&
   !/2>|&>|>&(?!\d)|\|&/.test(commandOf(job)?.command ?? "");
 
 /**

@@ -7,18 +7,23 @@ lists executions by state, lets the search skip any number of successes without 
 If a worker has sent the retry as another job, that job is the failing one, until it ends (handovers.py).
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
+from raftsched.model.failure_groups import SILENT_EXIT
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.handovers import is_handover, waiting_retries
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.progress import Found, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions.index import change_ms
+from raftsched.store.executions.failures import error_of
+from raftsched.store.executions.index import change_ms, is_resolved
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.v1.execution_pb2 import ExecutionFilter
@@ -34,6 +39,8 @@ _MAX_CANCELLED = 500
 # How many executions of a job are read to find a later success, and to find the start of a streak of failures.
 _RECOVERY_LINKS = 10
 MAX_STREAK_LINKS = 1_000
+# How many silent exits are passed in the search for a later success, besides _RECOVERY_LINKS other executions.
+_SILENT_LINKS = 200
 
 
 @dataclass(slots=True)
@@ -55,11 +62,15 @@ class FailingJob:
 
 
 class Failing(NamedTuple):
-    """The result of the search. If `is_partial`, older failures were not read. `work` is in roughly microseconds."""
+    """The result of the search. If `is_partial`, older failures were not read. `work` is in roughly microseconds.
+
+    `is_crowded` says that the search for dead letters has stopped early, and that some of those it found are minor.
+    """
 
     jobs: list[FailingJob]
     is_partial: bool
     work: int
+    is_crowded: bool = False
 
 
 class Streak(NamedTuple):
@@ -73,7 +84,8 @@ class Streak(NamedTuple):
     is_partial: bool
 
 
-def failing_jobs(view: View, now_ms: int) -> Failing:
+def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> Failing:
+    """`dead_letters` has the ids of further dead letters, which the search may not reach."""
     dead, waiting, in_flight = (
         take(newest_first(view, wanted, view.state().executions, only_failed=True), limit=MAX_FOUND, max_cost=MAX_WORK)
         for wanted in (
@@ -82,7 +94,10 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
             ExecutionFilter(states=[f"EXECUTION_STATE_{state}" for state in ("PENDING", "LEASED", "RUNNING")]),
         )
     )
-    found = sorted(dead.items + waiting.items + in_flight.items, reverse=True)
+    given = [(keys.unpack_id(key), row) for key, row in ExecutionReader(view).get_many(map(keys.pack_id, dead_letters))]
+    unresolved = [one for one in given if not is_resolved(one[1])]
+    failed = sorted({*dead.items, *waiting.items, *in_flight.items, *unresolved}, reverse=True)
+    found, minor = _split_minor(view, failed)
     jobs: dict[int, FailingJob | None] = {}
     for execution, execution_row in filter(lambda one: _has_failed(one[1]) and not is_handover(one[1]), found):
         job = rows.number_at(execution_row, rows.EXECUTION_JOB)
@@ -97,13 +112,37 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
     for job, handover in retries.waiting.items():
         if jobs.get(job) is None:
             jobs[job] = FailingJob(job, handover, False, 0, _began_ms(handover[1]), False, is_retry=True)
+    # A minor failure stands for its job only if no other failure does.
+    for job, newest in minor.items():
+        jobs[job] = jobs.get(job) or _if_failing(view, job, newest, now_ms)
     # The search among PENDING, LEASED and RUNNING executions must read all ready executions, so a large backlog spends
     # its budget even without failures. That alone does not make the result partial: a retry that it misses is found
     # among the FAILED executions if it fails again.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
-    work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
+    work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(failed)
     work += cancelled.examined + _FOUND_WORK * len(cancelled.items) + retries.work
-    return Failing([job for job in jobs.values() if job is not None], is_partial or retries.is_partial, work)
+    is_crowded = bool(minor) and dead.next is not None
+    return Failing(
+        [job for job in jobs.values() if job is not None], is_partial or retries.is_partial, work, is_crowded
+    )
+
+
+def _split_minor(view: View, found: list[Found]) -> tuple[list[Found], dict[int, Found]]:
+    """Returns the executions without a minor failure (model/failure_groups.py), and each job's first with one."""
+    others: list[Found] = []
+    minor: dict[int, Found] = {}
+    # Whether a silent exit is minor depends only on its job.
+    ordinary_jobs = set[int]()
+    for one in found:
+        job = rows.number_at(one[1], rows.EXECUTION_JOB)
+        if error_of(one[1]) != SILENT_EXIT or job in ordinary_jobs:
+            others.append(one)
+        elif job in minor or ((group := failure_group_of(view, *one)) and group.is_minor):
+            minor.setdefault(job, one)
+        else:
+            ordinary_jobs.add(job)
+            others.append(one)
+    return others, minor
 
 
 def streak_of(view: View, job: FailingJob) -> Streak:
@@ -137,16 +176,21 @@ def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bo
     """Whether the job has succeeded since the execution `dead_letter`.
 
     It is assumed to have succeeded if it has had _RECOVERY_LINKS or more executions since, because no more are read.
+    Silent exits do not count, so that the idle runs of `test … && work` do not hide a failure of the work.
     """
     if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
         return False
-    for link, execution_row, _ in islice(chain(view, job, newest), _RECOVERY_LINKS):
+    others = 0
+    for link, execution_row, _ in islice(chain(view, job, newest), _RECOVERY_LINKS + _SILENT_LINKS):
         if link <= dead_letter:
             return False
         # A removed execution counts as a success, because retention never removes an unresolved failure.
         if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
-            break
-    return True
+            return True
+        others += error_of(execution_row) != SILENT_EXIT
+        if others == _RECOVERY_LINKS:
+            return True
+    return False
 
 
 def _is_dead(execution_row: bytes) -> bool:

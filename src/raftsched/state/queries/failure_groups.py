@@ -2,7 +2,15 @@
 
 from raftsched.model import levels
 from raftsched.model.command_programs import programs_of
-from raftsched.model.failure_groups import FailureGroup, Task, earlier_group_of, group_of, is_minor, minor_group
+from raftsched.model.failure_groups import (
+    FailureGroup,
+    Task,
+    earlier_group_of,
+    group_of,
+    is_minor,
+    is_silent_exit,
+    silent_exits_id,
+)
 from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, DECLARED_AS_LABEL, SHELL_HANDLER
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.contents import place_of_payload
@@ -11,26 +19,35 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
-from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job, has_input
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.meta import meta_keys
 
 
 class Grouper:
-    """Groups the failures of one view by the rules of its level."""
+    """Groups the failures of one view by the rules of its level.
+
+    A group can be replayed as a whole, so it never has two different crontab lines. A line is grouped by its command,
+    on all hosts. In two cases it is grouped by its job instead, under the id of level 6: if it has a standard input,
+    which the command does not show; and for a silent exit at level 7, where nodes of 0.7.0 know no id by command.
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._has_tasks = level_of(view) >= levels.FAILURES_BY_TASK
         self._has_lines = level_of(view) >= levels.GROUPS_BY_LINE
+        self._has_silent_lines = level_of(view) >= levels.MINOR_GUARDS
 
     def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
         if not self._has_tasks:
             return earlier_group_of(failure.error_class, failure.error)
         task = self._task(execution, execution_row, has_lines=self._has_lines)
-        if task.source == "line" and is_minor(task.name, failure.error):
-            return minor_group(task.namespace)
-        return group_of(task, failure.error_class, failure.error)
+        if task.source != "line":
+            return group_of(task, failure.error_class, failure.error)
+        command, job = task.name, rows.number_at(execution_row, rows.EXECUTION_JOB)
+        if has_input(self._view, job) or (is_silent_exit(command, failure.error) and not self._has_silent_lines):
+            task = self._task(execution, execution_row, has_lines=False)
+        return group_of(task, failure.error_class, failure.error)._replace(is_minor=is_minor(command, failure.error))
 
     def is_in(self, group: str, execution: int, execution_row: bytes, failure: Failure) -> bool:
         """An id from an earlier level keeps its meaning, because a bulk action or a script may still have it."""
@@ -39,7 +56,17 @@ class Grouper:
         if not self._has_tasks:
             return False
         of_level_6 = group_of(self._task(execution, execution_row, has_lines=False), failure.error_class, failure.error)
-        return group in (of_level_6.id, earlier_group_of(failure.error_class, failure.error).id)
+        if group in (of_level_6.id, earlier_group_of(failure.error_class, failure.error).id):
+            return True
+        return self._has_lines and group == self._id_of_line_in_0_7(execution, execution_row, failure)
+
+    def _id_of_line_in_0_7(self, execution: int, execution_row: bytes, failure: Failure) -> str | None:
+        task = self._task(execution, execution_row, has_lines=True)
+        if task.source != "line":
+            return None
+        if is_silent_exit(task.name, failure.error):
+            return silent_exits_id(task.namespace)
+        return group_of(task, failure.error_class, failure.error).id
 
     def _task(self, execution: int, execution_row: bytes, *, has_lines: bool) -> Task:
         view = self._view

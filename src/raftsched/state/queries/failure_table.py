@@ -143,6 +143,12 @@ class FailureTable:
         groups = [self._group(chosen[starts[at] : starts[at] + sizes[at]]) for at in largest.tolist()]
         return Ranking(groups, len(starts), len(chosen))
 
+    def newest_dead_letters(self, limit: int) -> list[int]:
+        """Returns the ids of the newest dead letters that are not minor."""
+        row_keys = self.columns["key"]
+        found: list[int] = (row_keys[(row_keys & 1 == 1) & ~self.columns["is_minor"]][-limit:] >> 1).tolist()
+        return found
+
     def _matches(self, view: View, wanted: ExecutionFilter) -> Mask:
         columns, matcher = self.columns, ExecutionMatcher(view, wanted)
         matches: Mask = columns["group"] != _NO_GROUP

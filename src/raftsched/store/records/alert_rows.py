@@ -28,6 +28,9 @@ CHANNELS = b"c"
 HEALTH = b"h"
 # (id u64) -> Alert. The id's top bit is set unless the alert is a cluster alarm, so that alarms sort first.
 OPEN = b"o"
+# (the id of an open alert u64) -> a REPEAT_TIME for each recent repeat that counts against the alert's daily allowance.
+# From level 8 on.
+ALLOWANCE = b"a"
 # (number u64, in order of resolution) -> Alert
 RESOLVED = b"x"
 # (channel, a zero byte, number u64) -> AlertDelivery
@@ -38,6 +41,7 @@ DELIVERY_QUEUE = b"p"
 # The rate limit on a rule's alerts: the start of the current time window, the alerts raised in it, and the last time
 # that a window reached its maximum.
 WINDOW = struct.Struct(">QIQ")
+REPEAT_TIME = struct.Struct(">Q")
 # WAITING has a hash of the alert's *subject* (what it is about, such as one rule and job), and the times of the last
 # and next delivery attempts (0 before the first).
 SUBJECT_BYTES = 8
@@ -67,6 +71,10 @@ def subject_digest(alert: Alert) -> bytes:
 
 def open_alert(number: int, *, is_alarm: bool) -> bytes:
     return OPEN + keys.pack_id(number if is_alarm else number | 1 << 63)
+
+
+def allowance(number: int) -> bytes:
+    return ALLOWANCE + keys.pack_id(number)
 
 
 def deliveries_of(name: str) -> bytes:

@@ -5,11 +5,8 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import InvalidField, JobSpec, RetryPolicy
-from raftsched.internal.v1 import command_pb2
-from raftsched.internal.v1.command_pb2 import Command
-from raftsched.state.results import Leased, SessionOpened
-from raftsched.v1 import worker_pb2
 from tests.unit.api.harness import Harness
+from tests.unit.api.host_runs import connect, run
 
 SILENT, FULL = "exit status 1, no output", "exit status 11, output:\nrsync: No space left on device"
 
@@ -26,32 +23,6 @@ async def add_line(harness: Harness, host: str, name: str, command: str) -> int:
         payload={"command": command},
     )
     return (await harness.client.create_spec(spec)).id
-
-
-def connect(harness: Harness, host: str) -> int:
-    opened = harness.core.apply(Command(open_session={"worker": host, "queues": [host], "ttl_ms": 86_400_000}))
-    assert isinstance(opened, SessionOpened)
-    return opened.session
-
-
-def run(harness: Harness, session: int, host: str, errors: dict[int, str], warnings: dict[int, str]) -> None:
-    """Runs the host's due jobs. Those in `errors` fail, and the others succeed with their warnings."""
-    leased = harness.core.apply(Command(lease={"session": session, "queues": [host], "limit": 100}))
-    assert isinstance(leased, Leased)
-    for execution, job in zip(leased.executions, leased.jobs, strict=True):
-        if job in errors:
-            failure = command_pb2.FailedExecution(token=leased.token, execution=execution, error=errors[job])
-            harness.core.apply(Command(fail={"failures": [failure]}))
-        else:
-            note = worker_pb2.Note(token=leased.token, execution_id=execution, warning=warnings[job])
-            harness.core.apply(Command(keep_notes={"notes": [note]}))
-            block = {
-                "token": leased.token,
-                "executions": execution.to_bytes(8),
-                "started_ms": bytes(8),
-                "ended_ms": bytes(8),
-            }
-            harness.core.apply(Command(ack={"blocks": [block]}))
 
 
 async def test_a_host_of_another_namespace_is_named_with_it(harness: Harness) -> None:
@@ -99,15 +70,41 @@ async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) 
         ("rsync -a /srv vault:", 7, 7, False),
         ("./report 2>/dev/null", 7, 7, False),
     }
-    assert [(one.count, one.is_minor) for one in groups[2:]] == [(21, True)]
+    assert [(one.count, one.is_minor) for one in groups[2:]] == [(7, True)] * 3
     problems = (await harness.client.health(linearizable=True)).problems
     assert [one.kind for one in problems] == ["FAILING", "FAILING", "STANDARD_ERROR", "DEAD_LETTERS", "FAILING"]
     assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
     assert problems[2].summary.endswith("pg_dump shop | gzip > shop.gz")
     assert problems[4].summary.startswith("21 crontab lines on ")
-    silent = problems[4].execution_id
-    assert silent is not None
-    assert (await harness.client.explain_execution(silent)).command == f"raftsched dead-letter replay {silent}"
+    assert "stderr: ignore" not in problems[2].next_step
+
+
+async def fail_hourly(harness: Harness, *runs: dict[int, str]) -> None:
+    for errors in runs:
+        harness.fire_after(hours=1)
+        run(harness, connect(harness, "db1"), "db1", errors, dict.fromkeys(range(100), ""))
+
+
+async def failing(harness: Harness) -> list[tuple[int | None, bool]]:
+    problems = (await harness.client.health(linearizable=True)).problems
+    return [(one.job_id, one.severe) for one in problems if one.kind == "FAILING"]
+
+
+async def test_idle_guards_push_no_failure_out_of_the_search(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.state.queries.failing.MAX_FOUND", 5)
+    backup, guard = [await add_line(harness, "db1", *one) for one in (("a", "sh backup"), ("b", "[ -e a ] && b"))]
+    await fail_hourly(harness, {backup: SILENT, guard: SILENT})
+    await harness.client.pause(backup)
+    await fail_hourly(harness, *[{guard: SILENT}] * 6)
+    assert await failing(harness) == [(backup, True), (guard, False)]
+
+
+async def test_idle_runs_do_not_hide_a_failure_of_their_own_line_until_it_succeeds(harness: Harness) -> None:
+    guard = await add_line(harness, "db1", "backup", "test -e a && backup")
+    await fail_hourly(harness, {guard: FULL}, *[{guard: SILENT}] * 12)
+    assert await failing(harness) == [(guard, True)]
+    await fail_hourly(harness, {}, *[{guard: SILENT}] * 12)
+    assert await failing(harness) == [(guard, False)]
 
 
 async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Harness) -> None:

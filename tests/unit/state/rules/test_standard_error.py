@@ -62,14 +62,18 @@ def test_an_error_after_chatter_is_sent_once_more(node: Node, error: str) -> Non
     assert alert_events(node) == ["+1", "+1", "-1"]
 
 
-def test_varying_chatter_is_sent_twice_and_hides_no_error(node: Node) -> None:
-    session = line(node)
-    for text in ["done, 0 errors", "+ curl --fail", "failed=0"] * 2:
-        run_next(node, session, text)
-    assert alert_events(node) == ["+1"] * 2
-    for _ in range(2):
-        run_next(node, session, f"{DUMP_FAILED}\ndone, 0 errors")
-    assert alert_events(node) == ["+1"] * 3
+@pytest.mark.parametrize(("level", "repeats"), [(levels.WARNINGS, 1), (levels.REPEATED_ALERTS, 5)])
+def test_varying_chatter_has_an_allowance_and_hides_no_error(tmp_path: Path, level: int, repeats: int) -> None:
+    with closing((node := Node(tmp_path, level=level)).machine):
+        session = line(node)
+        for text in ["done, 0 errors", "+ curl --fail", "failed=0"] * 3:
+            run_next(node, session, text)
+        assert alert_events(node) == ["+1"] * (1 + repeats)
+        for _ in range(2):
+            run_next(node, session, f"{DUMP_FAILED}\ndone, 0 errors")
+        assert alert_events(node) == ["+1"] * (2 + repeats)
+        run_next(node, session)
+        assert not [*alert_rows.scan(node.machine.view(), alert_rows.ALLOWANCE)]
 
 
 @pytest.mark.parametrize("kind", alerts.FAILURE_KINDS)

@@ -10,17 +10,19 @@ from itertools import takewhile
 from typing import cast
 
 from raftsched.model import alerts, failure_groups, levels
-from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL
+from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, SHELL_HANDLER
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
-from raftsched.state.rules.alerts import lifecycle, standard_error
+from raftsched.state.rules.alerts import lifecycle, repeats, standard_error
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.failures import error_of
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.shell_commands import command_of_job
 from raftsched.v1 import alert_pb2, event_pb2, execution_pb2
@@ -87,7 +89,9 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
     book, now_ms = context.alerts, context.now_ms
     if change.type == _LEASED and now_ms - change.fired_or_due_ms() <= min(one.least_threshold_ms for one in groups):
         return
-    if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
+    may_repeat = change.source.handler == SHELL_HANDLER and context.level >= levels.REPEATED_ALERTS
+    # A muted rule opens no further alerts, but it still repeats those that are open.
+    if not may_repeat and all(book.is_muted(rule, now_ms) for group in groups for rule in group):
         return
     batch, packed_jobs = _executions_and_jobs(change)
     job_rows = dict(job_table.get_many(context.writer, packed_jobs))
@@ -97,24 +101,47 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
             continue
         for rule in rules_of_job(groups, job, job_row):
             earlier = rule.open.get(job)
-            if not _is_minor(context, job, job_row, earlier) if earlier else book.is_muted(rule, now_ms):
+            if earlier and may_repeat:
+                if batch is not None and earlier.kind in alerts.FAILURE_KINDS and _is_line(job_row):
+                    _note_failure(context, earlier, job_row, batch.ids.item(offset), _execution(batch, offset).error)
+                continue
+            if not _is_minor(context, job, job_row, earlier.error) if earlier else book.is_muted(rule, now_ms):
                 continue
             facts = _skip_breach(rule, change) if batch is None else _breach(context, rule, job_row, batch, offset)
             if facts is None:
                 continue
-            is_minor = _is_minor(context, job, job_row, facts)
+            is_minor = _is_minor(context, job, job_row, facts.error)
             if earlier and not is_minor:
                 lifecycle.escalate(context, earlier, facts.execution_id, facts.error)
             else:
                 lifecycle.raise_breach(context, rule, job, job_row, facts, is_minor=is_minor)
 
 
-def _is_minor(context: ApplyContext, job: int, job_row: bytes, alert: Alert) -> bool:
-    """Whether the alert is about a crontab line that may just have had nothing to do."""
-    if alert.error != failure_groups.SILENT_EXIT or context.level < levels.GROUPS_BY_LINE:
+def _note_failure(context: ApplyContext, alert: Alert, job_row: bytes, execution: int, error: str) -> None:
+    """Updates the open alert of a crontab line that has failed again. A minor failure leaves it as it is."""
+    if _is_minor(context, alert.job_id, job_row, error):
+        return
+    if _is_minor(context, alert.job_id, job_row, alert.error):
+        repeats.repeat(context, alert, execution, error)
+        return
+    # The alert has only the beginning of the previous error. Its execution has all of it, unless it was retried.
+    previous = alert.execution_id != execution and ExecutionReader(context.writer).get(keys.pack_id(alert.execution_id))
+    if previous and (whole := error_of(previous)).startswith(alert.error):
+        repeats.note_run(context, alert, execution, error, previous_text=whole)
+    else:
+        repeats.note_run(context, alert, execution, error[: alerts.ERROR_MAX_LENGTH], previous_text=alert.error)
+
+
+def _is_line(job_row: bytes) -> bool:
+    return CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels
+
+
+def _is_minor(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
+    """Whether the job is a crontab line, and the error may mean only that it had nothing to do."""
+    if error != failure_groups.SILENT_EXIT or context.level < levels.GROUPS_BY_LINE or not _is_line(job_row):
         return False
-    is_line = CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels
-    return is_line and failure_groups.is_minor(command_of_job(context.writer, job), alert.error)
+    is_minor = failure_groups.is_minor if context.level >= levels.MINOR_GUARDS else failure_groups.is_silent_exit
+    return is_minor(command_of_job(context.writer, job), error)
 
 
 def _skip_breach(rule: Rule, change: Change) -> Alert | None:

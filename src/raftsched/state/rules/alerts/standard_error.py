@@ -6,11 +6,11 @@ the text as a note's `warning`. The alert needs no rule, so it goes to the chann
 Invariant: a job has at most one such alert, and that names the latest execution with a warning.
 """
 
-from raftsched.model import alerts
+from raftsched.model import alerts, levels
 from raftsched.model.error_patterns import TROUBLE, without_values
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.alerts import lifecycle
+from raftsched.state.rules.alerts import lifecycle, repeats
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.v1 import alert_pb2, event_pb2, worker_pb2
@@ -31,8 +31,13 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
     if not is_current or (has_ended and not is_newest) or source.handler != SHELL_HANDLER:
         return
     if alert := book.warnings.get(packed_job):
-        if alert.execution_id < note.execution_id:
-            _update(context, alert, note)
+        if alert.execution_id >= note.execution_id:
+            return
+        if context.level >= levels.REPEATED_ALERTS:
+            text = note.warning[: alerts.ERROR_MAX_LENGTH]
+            repeats.note_run(context, alert, note.execution_id, text, previous_text=alert.error)
+        else:
+            _update_at_level_7(context, alert, note)
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
         alert.namespace, alert.queue, alert.handler = source
@@ -41,7 +46,7 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         lifecycle.raise_alarm(context, alert)
 
 
-def _update(context: ApplyContext, alert: alert_pb2.Alert, note: worker_pb2.Note) -> None:
+def _update_at_level_7(context: ApplyContext, alert: alert_pb2.Alert, note: worker_pb2.Note) -> None:
     """Notifies again of a new line that sounds like an error.
 
     Any other new line may be an error in another language, or just varying chatter. So it notifies only once, which

@@ -1,0 +1,62 @@
+"""A replay of a failure group never runs another crontab line."""
+
+from collections.abc import AsyncIterator
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import BulkKind, Client, InvalidField, RetryPolicy
+from raftsched.model import levels
+from raftsched.model.failure_groups import SILENT_EXIT, silent_exits_id
+from tests.unit.api.harness import Harness
+from tests.unit.api.host_runs import connect, run
+from tests.unit.api.support import running_api
+
+BACKUP, INVOICES = {"command": "test -e a && sh backup"}, {"command": "test -e a && sh invoices"}
+
+
+@pytest.fixture(params=[levels.GROUPS_BY_LINE, levels.MINOR_GUARDS])
+async def harness(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Harness]:
+    async with running_api(tmp_path, level=request.param) as api, Client([api.address]) as client:
+        yield Harness(client, api.core)
+
+
+async def fail_lines(harness: Harness, error: str, *payloads: dict[str, str]) -> list[int]:
+    settings = {"labels": {"crontab.source": "root"}, "retry": RetryPolicy(max_attempts=1), "every": timedelta(hours=1)}
+    jobs = [await harness.create("shell.run", queue="db1", payload=one, **settings) for one in payloads]
+    harness.fire_after(hours=1)
+    run(harness, connect(harness, "db1"), "db1", dict.fromkeys(jobs, error), {})
+    return jobs
+
+
+@pytest.mark.parametrize(
+    ("error", "payloads"),
+    [
+        (SILENT_EXIT, [BACKUP, INVOICES]),
+        (SILENT_EXIT, [{"command": "sh backup"}, {"command": "sh invoices"}]),
+        (
+            "exit status 2, output:\npsql: no server",
+            [{"command": "psql", "stdin": "VACUUM"}, {"command": "psql", "stdin": "CALL invoices()"}],
+        ),
+    ],
+)
+async def test_each_line_has_its_own_group(harness: Harness, error: str, payloads: list[dict[str, str]]) -> None:
+    jobs, client = await fail_lines(harness, error, *payloads), harness.client
+    groups = (await client.failures(linearizable=True)).groups
+    assert sorted(one.example.job_id for one in groups) == jobs
+    for group in groups:
+        assert (group.example.failure_group, group.is_minor) == (group.id, BACKUP in payloads)
+        assert [one.execution.id async for one in client.dead_letters(failure_group=group.id)] == [group.example.id]
+
+
+@pytest.mark.parametrize("namespace", ["default", "*"])
+async def test_the_shared_group_of_0_7_is_listed_but_replayed_only_for_one_job(
+    harness: Harness, namespace: str
+) -> None:
+    (backup, _), client = await fail_lines(harness, SILENT_EXIT, BACKUP, INVOICES), harness.client
+    shared = silent_exits_id("default")
+    assert (await client.preview_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, failure_group=shared)).count == 2
+    assert (await client.preview_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, failure_group=shared, job=backup)).count == 1
+    with pytest.raises(InvalidField, match="different commands"):
+        await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, failure_group=shared, namespace=namespace)

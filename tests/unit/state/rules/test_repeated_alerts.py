@@ -1,0 +1,91 @@
+"""Further failures of a crontab line repeat its open alert. tests/reference/test_hosts.py checks the times."""
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import alerts, levels
+from raftsched.model.failure_groups import SILENT_EXIT
+from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER
+from tests.unit.state.support.alerts import alert_events, put_rule
+from tests.unit.state.support.machines import MINUTE_MS, Node
+
+HOUR_MS = 60 * MINUTE_MS
+HEADING, CUT_HEADING = "exit status 1, output:\n", "exit status 1, the end of its output:\n"
+LEFTOVER = f"{HEADING}run-parts: leftover exited with return code 1"
+
+
+def add_line(node: Node, command: str, *, is_imported: bool = True) -> None:
+    node.do(put_rule(ALERT_KIND_DEAD_LETTER))
+    payload, labels = json.dumps({"command": command}).encode(), {"crontab.source": "root"} if is_imported else {}
+    node.create(every_ms=HOUR_MS, handler="shell.run", labels=labels, payloads=[payload])
+
+
+def messages(node: Node, *errors: str) -> list[int]:
+    """Fails all lines once an hour. Returns the number of messages for each of these runs."""
+    session, counts = node.open_session(ttl_ms=24 * HOUR_MS), []
+    for error in errors:
+        before = len(alert_events(node))
+        node.fire()
+        leased = node.lease(session)
+        node.fail(leased.token, leased.executions, permanent=True, error=error)
+        counts.append(len(alert_events(node)) - before)
+        node.advance(HOUR_MS)
+    return counts
+
+
+def test_a_new_line_is_found_anywhere_in_a_long_output(node: Node) -> None:
+    add_line(node, "run-parts daily")
+    long = LEFTOVER + "\ncopying the next directory of the server" * 60
+    assert messages(node, long, long, *[f"{long}\ncp: Datei fehlt"] * 2, long) == [1, 0, 1, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (f"{HEADING}Mon Jan  4 02:00:01 UTC 2027 error: down", f"{HEADING}Tue Feb 16 02:00:13 UTC 2027 error: down"),
+        (f"{HEADING}2027-01-04T02:00:01Z dump[99]: failed", f"{HEADING}2027-01-05T02:00:07Z dump[12345]: failed"),
+        (f"{HEADING}cannot open /tmp/tmp.aXbYcZ", f"{HEADING}cannot open /tmp/tmp.QrStUv"),
+        (f"{HEADING}dump: error: down", f"{CUT_HEADING}mp: error: down\ndump: error: down"),
+        (
+            f"{HEADING}dump[9]: error: the server has closed the connection without any expl…",
+            f"{HEADING}dump[12345]: error: the server has closed the connection without any …",
+        ),
+    ],
+)
+def test_changed_values_and_cuts_make_no_new_line(node: Node, first: str, second: str) -> None:
+    add_line(node, "dump")
+    assert messages(node, first, second, first) == [1, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("command", "repeats"),
+    [("test -e a && b", 0), ("[ -e a ] && b", 0), ("test-backup", 1), ("sh backup", 1), ("test -e a && b 2>log", 1)],
+)
+def test_only_a_guard_stays_quiet_after_20_hours(node: Node, command: str, repeats: int) -> None:
+    add_line(node, command)
+    assert messages(node, *[SILENT_EXIT] * 22) == [1, *[0] * 19, repeats, 0]
+
+
+def test_a_muted_rule_still_repeats_its_open_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alerts, "OPEN_PER_RULE", 1)
+    add_line(node, "test -e a && b")
+    node.create(every_ms=HOUR_MS, handler="shell.run")
+    assert messages(node, SILENT_EXIT, LEFTOVER) == [2, 1]
+
+
+def test_the_alert_of_another_job_is_not_repeated(node: Node) -> None:
+    add_line(node, "dump", is_imported=False)
+    assert messages(node, LEFTOVER, f"{HEADING}error: disk full") == [1, 0]
+
+
+@pytest.mark.parametrize("error", [SILENT_EXIT, LEFTOVER])
+def test_an_alert_from_level_7_is_repeated_by_the_first_failure_at_level_8(tmp_path: Path, error: str) -> None:
+    with closing((node := Node(tmp_path, level=levels.REPEATED_ALERTS - 1)).machine):
+        add_line(node, "sh backup")
+        assert messages(node, *[error] * 22) == [1, *[0] * 21]
+        node.do(command_pb2.SetLevel(level=levels.REPEATED_ALERTS))
+        assert messages(node, error, error) == [1, 0]
