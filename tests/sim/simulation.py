@@ -413,10 +413,25 @@ class Simulation:
         leading = [node for node in self.nodes if node.is_responsive and node.leads]
         return max(leading, key=lambda node: node.replica.term, default=None)
 
-    def until(self, within_us: int, done: "object", what: str) -> None:
+    def await_recovery(self, within_us: int) -> None:
+        """Waits until all nodes are ready. The time that a node is busy applying earlier entries does not count.
+
+        An emptied node may have to apply the whole log, one entry in each iteration. How long that takes depends on the
+        log's length and on the simulated machine, not on the product. Any time in which the node waits does count.
+        """
+        for node in self.nodes:
+            node.backlog_index, node.replay_us = self.witness.applied_index, 0
+        self.until(
+            within_us,
+            self.is_healthy,
+            "all nodes ready under one leader",
+            excused_us=lambda: max(node.replay_us for node in self.nodes),
+        )
+
+    def until(self, within_us: int, done: "object", what: str, excused_us: Callable[[], int] = lambda: 0) -> None:
         assert callable(done)
-        end_us = self.timeline.now_us + within_us
-        while self.timeline.now_us < end_us:
+        limit_us = self.timeline.now_us + within_us
+        while self.timeline.now_us < (end_us := limit_us + excused_us()):
             if done():
                 return
             self.timeline.run_until(min(end_us, self.timeline.now_us + SECOND_US // 4))
@@ -468,7 +483,7 @@ class Simulation:
         if self._upgrades:
             self._upgrades.finish()
         self.faults.stop()
-        self.until(RECOVER_US, self.is_healthy, "all nodes ready under one leader")
+        self.await_recovery(RECOVER_US)
         self.until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls have returned")
         timeline.run_until(timeline.now_us + LATE_US)
         self.until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")

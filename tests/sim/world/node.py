@@ -61,7 +61,8 @@ class SimNode:
     """A machine that runs one node, and that the faults crash, pause and corrupt.
 
     `was_corrupted` means that a fault has corrupted its files, and `is_corrupt` that the node has detected this.
-    `lives` counts its starts, so that callbacks of an earlier process can be dropped.
+    `lives` counts its starts, so that callbacks of an earlier process can be dropped. `replay_us` is the duration of
+    the iterations that have applied an entry up to `backlog_index`; `Simulation.await_recovery` resets both.
     """
 
     def __init__(
@@ -92,6 +93,7 @@ class SimNode:
         self.release = Release("today")
         self.fatal: Exception | None = None
         self.resumed_us = 0
+        self.backlog_index = self.replay_us = 0
         # The terms of the last log entries: by index while the node is down, and as (index, term) for its lost disks.
         self._terms_on_disk: dict[int, int] = {}
         self.lost_terms: set[tuple[int, int]] = set()
@@ -353,6 +355,7 @@ class SimNode:
             return
         self._next_round_us = None
         core, before_us = self.core, self.cpu.spent_us
+        before_index = core.engine.machine.applied_index
         try:
             wait_s = core.iterate()
         except Violation:
@@ -371,6 +374,8 @@ class SimNode:
         else:
             core.flush()
         self._busy_until_us = self._timeline.now_us + spent_us + self._rng.randint(*self._round_us)
+        if before_index < core.engine.machine.applied_index <= self.backlog_index:
+            self.replay_us += self._busy_until_us - self._timeline.now_us
         # The iteration may have woken its own core, before its duration was known.
         is_woken, self._next_round_us = self._next_round_us is not None, None
         self.wake(0 if is_woken else spent_us + int(wait_s * SECOND_US))
