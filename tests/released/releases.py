@@ -114,7 +114,7 @@ def _numbers(version: str) -> tuple[int, ...]:
 
 # The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
-FIRST, SECOND, THIRD, FOURTH, FIFTH, PREVIOUS = *RELEASES[:5], RELEASES[-1]
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, PREVIOUS = *RELEASES[:6], RELEASES[-1]
 
 
 def scenario_logs(release: Released) -> dict[int, Log]:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, InvalidField, JobState, KeyWrite, Role, Worker
+from raftsched.client import Client, InvalidField, JobState, KeyWrite, Role, Task, Worker
 from raftsched.model import levels
 from tests.cluster.commands import command
 from tests.released import stored
@@ -72,6 +72,7 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app.handler("traced")(stored.traced)
         app.handler("parent")(stored.parent)
         app.handler("flow", strict=True)(stored.flow)
+        remind = stored.reminders(app)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
 
@@ -87,6 +88,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
             await _resume_level_5(client, facts["ids"]["jobs"], facts["ids"]["level 5"])
         if "level 6" in facts["ids"]:
             await _resume_level_6(client, facts["ids"]["jobs"])
+        if "level 7" in facts["ids"]:
+            await _resume_level_7(client, remind, facts["ids"]["jobs"], facts["ids"]["level 7"])
         app.stop()
         await serving
 
@@ -122,6 +125,17 @@ async def _resume_level_6(client: Client, jobs: dict[str, int]) -> None:
     assert [(await client.wait_value(jobs[title]))["got"] for title in ("starts once", "in order")] == ["once", "fifo"]
     await client.write_keys([KeyWrite.put("state", b"PENDING")])
     assert (await client.read_keys(["state"]))["state"].value == b"SUCCESS"
+
+
+async def _resume_level_7(client: Client, remind: Task, jobs: dict[str, int], facts: dict) -> None:
+    """Checks that the named schedules are listed, and that saving a finished one again repeats no run."""
+    names = [one.name async for one in remind.aschedules("7/")]
+    assert names == ["7/course", "7/daily", "7/future date", "7/past date", "7/paused"]
+    past = remind.recurring("7/past date", run_at=datetime.fromisoformat(facts["past date"]))
+    assert await past.aschedule("past date") is None
+    assert await remind.recurring("7/course", cron="* * * * * *", max_runs=2).aschedule("course") is None
+    for title, runs in (("named: past date", 1), ("named: course", 2)):
+        assert len(await stored.listed(client.executions(jobs[title], linearizable=True))) == runs
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

@@ -9,7 +9,7 @@ from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.commands import UP_TO_LEVEL
 from raftsched.state.results import Result
-from tests.released.releases import FIFTH, FIRST, FOURTH, PREVIOUS, RELEASES, SECOND, THIRD, Released
+from tests.released.releases import FIFTH, FIRST, FOURTH, PREVIOUS, RELEASES, SECOND, SIXTH, THIRD, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
@@ -25,9 +25,11 @@ def under_faults(seed: int, origin: Released) -> Settings:
     return replace(drawn, upgrade_share=0.4, client_pause_s=(1.0, 6.0), has_bursts=origin is not PREVIOUS)
 
 
-# The upgrades from 0.2.0 to 0.5.0 run the migrations of levels 3 to 6, each on the data of the level before it.
+# The upgrades from 0.2.0 to 0.6.0 run the migrations of levels 3 to 7, each on the data of the level before it.
 @pytest.mark.parametrize(
-    ("seed", "origin"), [(102, SECOND), (101, THIRD), (104, FOURTH), (105, FIFTH), (106, PREVIOUS)], ids=str
+    ("seed", "origin"),
+    [(102, SECOND), (101, THIRD), (104, FOURTH), (105, FIFTH), (106, SIXTH), (107, PREVIOUS)],
+    ids=str,
 )
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
     seed: int, origin: Released, monkeypatch: pytest.MonkeyPatch
