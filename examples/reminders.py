@@ -10,9 +10,9 @@ from itertools import islice
 from tempfile import TemporaryDirectory
 
 import sqlalchemy as sql
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
-from raftsched.client import InvalidField, Worker
+from raftsched.client import InvalidField, Worker, current_context
 from raftsched.outbox.sqlalchemy import Outbox
 
 app = Worker(queues=["reminders"])
@@ -24,6 +24,24 @@ class Base(DeclarativeBase):
 
 
 outbox = Outbox(Base.metadata)
+# The handler's sessions. Here `create_all` gives them their database; an application calls `sessionmaker(engine)`.
+sessions = sessionmaker()
+sql.event.listen(Base.metadata, "after_create", lambda _, db, **__: sessions.configure(bind=db.engine))
+
+
+class Instant(sql.TypeDecorator[datetime]):
+    """A column for a datetime with a time zone. It is written in UTC, because SQLite and MySQL drop the zone."""
+
+    impl = sql.DateTime(timezone=True)
+    cache_ok = True
+
+    def process_bind_param(self, value: datetime | None, _dialect: sql.Dialect) -> datetime | None:
+        if value and not value.tzinfo:
+            raise ValueError(f"the date {value} has no time zone")
+        return value and value.astimezone(UTC)
+
+    def process_result_value(self, value: datetime | None, _dialect: sql.Dialect) -> datetime | None:
+        return value and (value if value.tzinfo else value.replace(tzinfo=UTC))
 
 
 class Reminder(Base):
@@ -32,25 +50,29 @@ class Reminder(Base):
     # The user's id, a slash, and a word that is unique for that user, as in "7/water".
     name: Mapped[str] = mapped_column(primary_key=True)
     text: Mapped[str]
-    # Either a cron expression with the user's time zone, or a single date in UTC.
+    # Either a cron expression with the user's time zone, or a single date.
     cron: Mapped[str | None]
     time_zone: Mapped[str] = mapped_column(default="UTC")
-    date: Mapped[datetime | None]
+    date: Mapped[datetime | None] = mapped_column(Instant)
     is_on: Mapped[bool] = mapped_column(default=True)
 
 
 # The deadline drops a reminder that is long overdue, such as a past date that is imported into an empty cluster.
 @app.task(name="remind", start_deadline=timedelta(hours=1))
-def remind(name: str, text: str) -> None:
-    mailbox.put(f"to user {name.partition('/')[0]}: {text}")
+def remind(name: str) -> None:
+    # After an outage or a restore, the schedule lags behind its row. So the row decides whether and what to send.
+    with sessions() as db:
+        row = db.get(Reminder, name)
+    is_postponed = row and row.date and row.date - current_context().scheduled_for >= timedelta(seconds=1)
+    if row and row.is_on and not is_postponed:
+        mailbox.put(f"to user {name.partition('/')[0]}: {row.text}")
 
 
 def mirror(db: Session, row: Reminder) -> datetime | None:
     """Stores the row's whole state as its schedule, if the transaction commits. Returns the next run."""
     db.flush()
-    run_at = row.date.replace(tzinfo=UTC) if row.date else None
-    schedule = remind.recurring(row.name, cron=row.cron, time_zone=row.time_zone, run_at=run_at, paused=not row.is_on)
-    outbox.add(db, change := schedule.prepare(row.name, row.text))
+    schedule = remind.recurring(row.name, cron=row.cron, time_zone=row.time_zone, run_at=row.date, paused=not row.is_on)
+    outbox.add(db, change := schedule.prepare(row.name))
     return change.next_run_time
 
 
@@ -111,7 +133,7 @@ def demonstrate(engine: sql.Engine) -> None:
     print(mailbox.get())
 
     remind.unschedule("7/wish")  # The cluster and the table now differ, as after a restore.
-    remind.recurring("8/stray", cron="@daily").schedule("8/stray", "no row has this")
+    remind.recurring("8/stray", cron="@daily").schedule("8/stray")
     reconcile(engine)
     show("reconciled:")
     delete_user(engine, 7)
