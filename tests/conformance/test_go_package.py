@@ -15,6 +15,7 @@ README = ROOT / "clients" / "go" / "README.md"
 # The examples after the quick start leave out their imports.
 EXAMPLE_IMPORTS = (
     "context encoding/json errors log os os/exec os/signal syscall testing time raftsched raftsched/raftschedv1"
+    " google.golang.org/protobuf/types/known/timestamppb"
 )
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.state.commands import pause
-from raftsched.state.commands.named_schedules import batch, stopping
+from raftsched.state.commands.named_schedules import batch, rerouting, stopping
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store.jobs import schedule_records
 from tests.sim.faults.plan import FaultPlan
@@ -14,7 +14,7 @@ from tests.sim.simulation import Settings, has_counted, simulate
 from tests.sim.world.timeline import Violation
 
 SETTINGS = for_schedules(Settings(fault_s=10.0, workers=2, plan=FaultPlan(("crashes",), every_s=(2.0, 6.0))))
-CALLS = ("batches", "repeats", "removals by prefix", "refreshes", "earlier requests")
+CALLS = ("batches", "repeats", "removals by prefix", "refreshes", "earlier requests", "changes of queue")
 
 
 def test_schedules_are_changed_while_nodes_crash() -> None:
@@ -40,7 +40,8 @@ def test_schedules_survive_all_faults(seed: int) -> None:
     ("owner", "name", "violation"),
     [
         (batch._Batch, "_find_repeat", "a confirmed change is undone|has another result"),
-        (stopping, "stop_runs", "leased after the removal|still its dead letter"),
+        (stopping, "stop_runs", "leased after|still its dead letter"),
+        (rerouting, "move_runs", "in a queue that|no liveness"),
         (pause, "skips_missed_ticks", "although it was paused"),
         (skipped, "record", "has lost, repeated or moved a tick"),
         (schedule_records, "forget", "has the record of a named schedule|the groups of named schedules count"),

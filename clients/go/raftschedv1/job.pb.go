@@ -4945,12 +4945,17 @@ type ScheduleChange struct {
 	// for itself, such as "tenant" or "labels.plan". RefreshSchedules leaves those alone.
 	TaskVersion string   `protobuf:"bytes,7,opt,name=task_version,json=taskVersion,proto3" json:"task_version,omitempty"`
 	OwnSettings []string `protobuf:"bytes,8,rep,name=own_settings,json=ownSettings,proto3" json:"own_settings,omitempty"`
-	// For `save` or a resume: how long it has waited, as in an outbox. A `run_at` that has passed meanwhile still runs.
+	// For `save` or a resume: how long it has waited, as in an outbox. A `run_at` that has passed meanwhile still runs, and
+	// a `start` that has passed meanwhile counts as future.
 	Age *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
 	// For `remove_all`: ScheduleResult.next_page_token.
-	PageToken     string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// For a `save` with `run_at`: the execution whose handler makes this save, or 0 if no handler does. A run that saves
+	// its schedule's next date keeps its own retries. When unset, a run counts as the author of any save that was made
+	// during one of its attempts.
+	SavedByExecutionId *uint64 `protobuf:"varint,11,opt,name=saved_by_execution_id,json=savedByExecutionId,proto3,oneof" json:"saved_by_execution_id,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ScheduleChange) Reset() {
@@ -5066,14 +5071,21 @@ func (x *ScheduleChange) GetPageToken() string {
 	return ""
 }
 
+func (x *ScheduleChange) GetSavedByExecutionId() uint64 {
+	if x != nil && x.SavedByExecutionId != nil {
+		return *x.SavedByExecutionId
+	}
+	return 0
+}
+
 type isScheduleChange_Action interface {
 	isScheduleChange_Action()
 }
 
 type ScheduleChange_Save struct {
 	// Creates the schedule, or makes it equal to this job. The job needs `cron`, `interval` or `run_at`, and has no key.
-	// Its namespace, handler and name may be left unset. A `run_at` in the past means now, unless the schedule has run
-	// before.
+	// Its namespace, handler and name may be left unset. A `run_at` in the past means now, if it is later than the date
+	// of the schedule's last run. A new `run_at` cancels the retries of the former one; see `saved_by_execution_id`.
 	Save *Job `protobuf:"bytes,3,opt,name=save,proto3,oneof"`
 }
 
@@ -6170,7 +6182,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12\x14\n" +
 	"\x05count\x18\x06 \x01(\rR\x05count\")\n" +
 	"\x11DeleteJobResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\xe6\x02\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\xb8\x03\n" +
 	"\x0eScheduleChange\x12\x18\n" +
 	"\ahandler\x18\x01 \x01(\tR\ahandler\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
@@ -6184,9 +6196,11 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x03age\x18\t \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\n" +
-	" \x01(\tR\tpageTokenB\b\n" +
+	" \x01(\tR\tpageToken\x126\n" +
+	"\x15saved_by_execution_id\x18\v \x01(\x04H\x02R\x12savedByExecutionId\x88\x01\x01B\b\n" +
 	"\x06actionB\t\n" +
-	"\a_paused\"\xbe\x01\n" +
+	"\a_pausedB\x18\n" +
+	"\x16_saved_by_execution_id\"\xbe\x01\n" +
 	"\x16ChangeSchedulesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x126\n" +
 	"\achanges\x18\x02 \x03(\v2\x1c.raftsched.v1.ScheduleChangeR\achanges\x12\"\n" +

@@ -11,6 +11,7 @@ from enum import StrEnum
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
+from raftsched.client.attempt import current
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.attempt.draining import Draining
@@ -640,7 +641,7 @@ def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:
 
 
 # Set while a handler runs. Its asyncio tasks and `asyncio.to_thread` inherit the value.
-current_execution: ContextVar[Context | None] = ContextVar("raftsched_execution", default=None)
+current_execution: ContextVar[Context | None] = current.running
 
 
 def current_context() -> Context:

@@ -212,6 +212,9 @@ SHORTER_POINTER_LOG = 7  # Changed pointers that a checkpoint takes in the same 
 
 REPEATED_ALERTS = 8  # A command's open alert is repeated for a new line of text, and otherwise after 20 hours.
 MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failures, and they are grouped by command.
+COUNTED_COURSES = 8  # An edit of a named schedule keeps its count of runs for `max_runs`.
+DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retries, and runs if it follows the last run.
+RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

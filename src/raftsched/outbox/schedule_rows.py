@@ -116,7 +116,8 @@ def request_of(row: Claimed) -> job_pb2.ChangeSchedulesRequest | apply_pb2.Apply
     except (DecodeError, ValueError):
         raise InvalidField("these bytes are not the change of a schedule", field="job") from None
     is_resume = not (change.WhichOneof("action") or change.paused)
-    if is_resume or change.save.HasField("run_at"):
+    has_start = change.save.cron.HasField("start") or change.save.interval.HasField("start")
+    if is_resume or has_start or change.save.HasField("run_at"):
         change.age.FromMilliseconds(max(0, now_ms() - row.written_ms))
     return request
 

@@ -145,6 +145,9 @@ CANCELLATION = 9
 # BORROWING: (when to check a ready parent's limits, execution, 0) -> the period in ms u64. From level 5 on; see
 # state/rules/executions/borrowing.py.
 BORROWING = 10
+# REROUTING: (0, job, 0) -> the next execution to check u64. For job 0: the key in `sorted_names` after which the search
+# continues. From level 8 on; see state/commands/named_schedules/rerouting.py.
+REROUTING = 11
 
 
 def deadline(kind: int, time_ms: int, a: int, b: int = 0) -> bytes:
@@ -257,8 +260,9 @@ EXTRA_UPSTREAM_FAILED = 20
 EXTRA_KEY = 21
 EXTRA_SCHEDULE_RECORD = 22
 EXTRA_REMOVED_SCHEDULE = 23
+EXTRA_LAST_RUN_DATE = 24
 # The highest kind of extra.
-EXTRA_LAST = 23
+EXTRA_LAST = 24
 
 
 def extra(packed_job: bytes, kind: int) -> bytes:

@@ -142,7 +142,8 @@ RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 RETENTION = struct.Struct(">QB")
 
 # extras: the optional data of a job, by kind. An absent row means 0, or none.
-# * EXTRA_RUNS: the number of scheduled occurrences that have started or are queued, u64. Only for jobs with max_runs.
+# * EXTRA_RUNS: the number of scheduled occurrences that have started or are queued, u64. Only for jobs with max_runs,
+#   and for named schedules that have had it; see state/commands/named_schedules/courses.py.
 # * EXTRA_WAITING: an occurrence in the overlap queue: scheduled_for_ms u64, cause u8, profile u32 (0: the job's), and
 #   with OWN_PAYLOAD its payload, unless that is large (jobs/movable_payloads.py).
 # * EXTRA_PAUSE: paused_ms u64, resumed_ms u64 (0 while paused), note utf-8.
@@ -175,6 +176,8 @@ RETENTION = struct.Struct(">QB")
 # * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
 # * EXTRA_KEY: see store/jobs/key_rows.py.
 # * EXTRA_SCHEDULE_RECORD and EXTRA_REMOVED_SCHEDULE: see store/jobs/schedule_records.py.
+# * EXTRA_LAST_RUN_DATE: the scheduled time u64 of a named schedule's last run before its timing last changed. From
+#   level 8 on; see state/commands/named_schedules/last_run.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

@@ -892,7 +892,7 @@ class DeleteJobResponse(_message.Message):
     def __init__(self, index: _Optional[int] = ...) -> None: ...
 
 class ScheduleChange(_message.Message):
-    __slots__ = ("handler", "name", "save", "remove", "remove_all", "paused", "task_version", "own_settings", "age", "page_token")
+    __slots__ = ("handler", "name", "save", "remove", "remove_all", "paused", "task_version", "own_settings", "age", "page_token", "saved_by_execution_id")
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SAVE_FIELD_NUMBER: _ClassVar[int]
@@ -903,6 +903,7 @@ class ScheduleChange(_message.Message):
     OWN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     AGE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SAVED_BY_EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     handler: str
     name: str
     save: Job
@@ -913,7 +914,8 @@ class ScheduleChange(_message.Message):
     own_settings: _containers.RepeatedScalarFieldContainer[str]
     age: _duration_pb2.Duration
     page_token: str
-    def __init__(self, handler: _Optional[str] = ..., name: _Optional[str] = ..., save: _Optional[_Union[Job, _Mapping]] = ..., remove: bool = ..., remove_all: bool = ..., paused: bool = ..., task_version: _Optional[str] = ..., own_settings: _Optional[_Iterable[str]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., page_token: _Optional[str] = ...) -> None: ...
+    saved_by_execution_id: int
+    def __init__(self, handler: _Optional[str] = ..., name: _Optional[str] = ..., save: _Optional[_Union[Job, _Mapping]] = ..., remove: bool = ..., remove_all: bool = ..., paused: bool = ..., task_version: _Optional[str] = ..., own_settings: _Optional[_Iterable[str]] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., page_token: _Optional[str] = ..., saved_by_execution_id: _Optional[int] = ...) -> None: ...
 
 class ChangeSchedulesRequest(_message.Message):
     __slots__ = ("namespace", "changes", "request_id", "omit_jobs")

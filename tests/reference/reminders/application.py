@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import ExitStack
+from contextvars import Context, copy_context
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -29,15 +30,20 @@ from tests.reference.reminders.timing import Change, Cron, Days, Interval, Relea
 QUEUES = ("mail", "push", "own")
 
 
-def remind(name: str, text: str, failures: int) -> None:
-    if current_context().attempt <= failures:
-        raise ConnectionError(f"{name} did not get {text}")
-
-
 class Application:
     """`stack` closes it. One worker serves every queue, whichever release is deployed."""
 
     def __init__(self, stack: ExitStack, now_ms: int, release: Release) -> None:
+        def remind(name: str, text: str, failures: int) -> None:
+            running = current_context()
+            author = to_ms(running.scheduled_for), to_ms(self._cluster.now)
+            self.authors.setdefault(name, {})[author] = copy_context()
+            if running.attempt <= failures:
+                raise ConnectionError(f"{name} did not get {text}")
+
+        self._remind = remind
+        # By name and `Change.author`: the context of each attempt, in which a save counts as that handler's.
+        self.authors: dict[str, dict[tuple[int, int], Context]] = {}
         worker = Worker(queues=QUEUES, keep_output=False)
         worker.task(name="remind", queue=QUEUES[0])(remind)
         self._cluster = stack.enter_context(LocalCluster(worker, now=to_time(now_ms), raise_errors=False))
@@ -65,7 +71,9 @@ class Application:
         retry = RetryPolicy(release.max_attempts, initial_backoff=backoff, backoff=Backoff.FIXED)
         self.release = release
         app = Worker(queues=QUEUES)
-        self._task: Task[[str, str, int], None] = app.task(name="remind", queue=release.queue, retry=retry)(remind)
+        self._task: Task[[str, str, int], None] = app.task(name="remind", queue=release.queue, retry=retry)(
+            self._remind
+        )
 
     def refresh(self) -> None:
         assert not self._task.refresh_schedules().conflicts
@@ -136,7 +144,8 @@ class Application:
         if reminder.own_queue:
             task = task.using(queue=reminder.own_queue)
         schedule = task.recurring(name, paused=change.paused, **_settings(reminder))
-        return schedule.prepare(name, reminder.text, reminder.failures)
+        context = self.authors[name][change.author] if change.author else copy_context()
+        return context.run(schedule.prepare, name, reminder.text, reminder.failures)
 
 
 def _settings(reminder: Reminder) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from tests.reference.reminders.timing import Change, Cron, Days, Interval, Once, Release, Reminder, Timing
+from tests.reference.reminders.timing import Change, Days, Interval, Once, Release, Reminder, Timing, local_ms
 
 
 class Attempt(NamedTuple):
@@ -27,7 +27,7 @@ class Listed(NamedTuple):
 class _Run:
     """An unfinished execution. It keeps the arguments and the retry policy with which it fired.
 
-    It moves to its schedule's new queue, because no worker of a LocalCluster is connected during a change.
+    It follows its schedule to a new queue.
     """
 
     reminder: Reminder
@@ -46,13 +46,16 @@ class _Schedule:
     # None once the schedule has finished. It lies in the past if a pause has begun before it.
     next_ms: int | None
     paused: bool
-    # The runs that count for `max_runs`.
+    # The ticks that have run in this course, and whether a limit was ever set. Only then are they counted.
     counted: int = 0
+    had_limit: bool = False
     # Whether the single date has fired. Its run may have been cancelled since.
     has_fired: bool = False
     # The latest date or tick whose run has had an attempt.
     ran_ms: int = 0
     runs: list[_Run] = field(default_factory=list)
+    # Every run that has had an attempt, by the values of `Change.author`.
+    authors: dict[tuple[int, int], _Run] = field(default_factory=dict)
 
     @property
     def queue(self) -> str:
@@ -79,12 +82,15 @@ class Model:
                 return
             timing = self._with_phase(change.reminder.timing, None)
             schedule = _Schedule(change.reminder, release, timing, self._first_ms(timing), bool(change.paused))
+            schedule.had_limit = _has_limit(change.reminder)
             self._schedules[change.name] = schedule
+        elif _is_outdated(schedule, change):
+            self.reached.add("outdated save")
         else:
             if change.paused is not None:
                 self._set_paused(schedule, change.reminder or schedule.reminder, paused=change.paused)
             if change.reminder is not None:
-                self._save(schedule, change.reminder, release, written_ms)
+                self._save(schedule, change.reminder, release, written_ms, _author(schedule, change))
         self._fire(schedule)
 
     def refresh(self, release: Release) -> None:
@@ -131,36 +137,39 @@ class Model:
             while (later_ms := timing.after(schedule.next_ms)) <= self.now_ms:
                 schedule.next_ms = later_ms
 
-    def _save(self, schedule: _Schedule, reminder: Reminder, release: Release, written_ms: int) -> None:
+    def _save(
+        self, schedule: _Schedule, reminder: Reminder, release: Release, written_ms: int, author: _Run | None
+    ) -> None:
         old, new = schedule.timing, self._with_phase(reminder.timing, schedule)
-        is_finished, limit = schedule.next_ms is None, schedule.reminder.max_runs
-        has_fired, ran_ms = schedule.has_fired, max([schedule.ran_ms, *(run.tick_ms for run in schedule.runs)])
-        has_run = bool(ran_ms) or (is_finished and not has_fired)
+        is_finished, before = schedule.next_ms is None, schedule.reminder
+        is_stale = isinstance(new, Once) and new.at_ms <= _last_run_ms(schedule)
+        if schedule.has_fired and new != old and not is_stale:
+            schedule.runs = [run for run in schedule.runs if run.attempts]
         # The missed ticks that a resume catches up on belong to the old timing.
         if new != old and not (isinstance(old, Once) and isinstance(new, Once)):
             self._fire(schedule)
         schedule.reminder, schedule.release, schedule.timing = reminder, release, new
-        is_past = isinstance(new, Once) and has_run and new.at_ms < written_ms
-        is_stale = is_past or (isinstance(new, Once) and new.at_ms <= ran_ms)
-        if has_fired and new != old and not is_stale:
-            schedule.runs = [run for run in schedule.runs if run.attempts]
         schedule.has_fired &= new == old
+        schedule.had_limit |= _has_limit(reminder)
         if isinstance(new, Once):
             if new != old:
-                schedule.next_ms = None if is_stale else self._first_ms(new)
-                schedule.counted *= not is_finished
-                self.reached.add("stale date" if is_stale else "new date")
+                schedule.next_ms = None if is_stale else new.at_ms
+                is_late = schedule.ran_ms and new.at_ms < written_ms
+                self.reached.add("stale date" if is_stale else "late date" if is_late else "new date")
+            if new != old and isinstance(old, Once) and is_finished and not is_stale:
+                for run in [run for run in schedule.runs if run.tick_ms >= old.at_ms]:
+                    self.reached.add("author's retry" if run is author else "postponed retry")
+                    if run is not author:
+                        schedule.runs.remove(run)
             return
-        is_raised = bool(limit) and not 0 < reminder.max_runs <= limit
-        if is_finished and (is_raised or _without_zone(new) != _without_zone(old)):
-            schedule.counted, schedule.next_ms = 0, new.after(self.now_ms)
-            self.reached.add("restarted")
-        elif is_finished and new != old:
-            self.reached.add("finished in another zone")
-        elif new != old:
-            schedule.next_ms = new.after(self.now_ms)
-        if 0 < reminder.max_runs <= schedule.counted:
-            schedule.next_ms = None
+        if is_finished and _has_new_start(before.timing, reminder.timing, written_ms):
+            schedule.counted = 0
+            self.reached.add("new course")
+        has_runs_left = not 0 < reminder.max_runs <= schedule.counted
+        if is_finished and schedule.counted and (new != old or has_runs_left):
+            self.reached.add("continued" if has_runs_left else "edited while finished")
+        if is_finished or new != old or not has_runs_left:
+            schedule.next_ms = new.after(self.now_ms) if has_runs_left else None
 
     def _with_phase(self, timing: Timing, schedule: _Schedule | None) -> Timing:
         """An interval without a start keeps the phase of an equal one, unless that has yet to begin."""
@@ -185,7 +194,7 @@ class Model:
                 if schedule.runs and not reminder.allows_overlap:
                     self.reached.add("overlap")
                     continue
-                schedule.counted += bool(reminder.max_runs)
+                schedule.counted += schedule.had_limit
                 if 0 < reminder.max_runs <= schedule.counted:
                     schedule.next_ms = None
             schedule.runs.append(_Run(reminder, schedule.release, tick_ms, now_ms))
@@ -198,6 +207,7 @@ def _due_times(schedule: _Schedule) -> list[int]:
 
 def _attempt(name: str, schedule: _Schedule, run: _Run) -> Attempt:
     run.attempts, schedule.ran_ms = run.attempts + 1, max(schedule.ran_ms, run.tick_ms)
+    schedule.authors[run.tick_ms, run.due_ms] = run
     attempt = Attempt(run.due_ms, name, run.reminder.text, schedule.queue, run.attempts)
     if run.attempts > run.reminder.failures or run.attempts == run.release.max_attempts:
         schedule.runs.remove(run)
@@ -205,5 +215,30 @@ def _attempt(name: str, schedule: _Schedule, run: _Run) -> Attempt:
     return attempt
 
 
-def _without_zone(timing: Timing) -> Timing:
-    return replace(timing, zone="") if isinstance(timing, Cron | Days) else timing
+def _has_limit(reminder: Reminder) -> bool:
+    return bool(reminder.max_runs) and not isinstance(reminder.timing, Once)
+
+
+def _last_run_ms(schedule: _Schedule) -> int:
+    return max([schedule.ran_ms, *(run.tick_ms for run in schedule.runs)])
+
+
+def _author(schedule: _Schedule, change: Change) -> _Run | None:
+    return schedule.authors.get(change.author) if change.author else None
+
+
+def _is_outdated(schedule: _Schedule, change: Change) -> bool:
+    """Whether an earlier run saves a following date, up to which the schedule has run since."""
+    if not (change.reminder and (author := _author(schedule, change))):
+        return False
+    new = change.reminder.timing
+    return isinstance(new, Once) and new != schedule.timing and author.tick_ms < new.at_ms <= _last_run_ms(schedule)
+
+
+def _has_new_start(old: Timing, new: Timing, written_ms: int) -> bool:
+    if isinstance(new, Days):
+        is_same = isinstance(old, Days) and replace(old, days=new.days, zone=new.zone) == new
+        return not is_same and local_ms(new.first, new.hour, new.minute, new.zone) > written_ms
+    if isinstance(new, Interval) and new.start_ms is not None:
+        return new.start_ms > written_ms and not (isinstance(old, Interval) and old.start_ms == new.start_ms)
+    return False

@@ -3,13 +3,21 @@
 import pytest
 
 from raftsched.state.commands import pause
-from raftsched.state.commands.named_schedules import saving, stopping
+from raftsched.state.commands.named_schedules import last_run, stopping
 from tests.reference.reminders import trial
 
 # The seeds of CI, each with rare cases that it must reach.
 SEEDS = {
-    6: {"caught up", "finished in another zone", "overlap", "refresh", "removed with a retry", "repeat", "rollback"},
-    10: {"new date", "restarted", "skipped by a resume", "stale date"},
+    6: {
+        "caught up",
+        "continued",
+        "edited while finished",
+        "overlap",
+        "refresh",
+        "removed with a retry",
+        "skipped by a resume",
+    },
+    25: {"author's retry", "late date", "new course", "outdated save", "postponed retry", "repeat", "stale date"},
 }
 
 
@@ -33,8 +41,9 @@ def test_the_runs_follow_the_rows_for_further_seeds(seed: int) -> None:
     [
         (pause, "skips_missed_ticks"),
         (stopping, "stop_runs"),
-        (saving, "_changes_only_zone"),
-        (saving, "_is_stale"),
+        (stopping, "_is_author"),
+        (stopping, "dates_of_authors"),
+        (last_run, "date_ms"),
     ],
 )
 def test_a_rule_that_is_switched_off_is_detected(module: object, name: str, monkeypatch: pytest.MonkeyPatch) -> None:

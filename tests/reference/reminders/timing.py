@@ -106,6 +106,8 @@ class Change:
     reminder: Reminder | None = None
     paused: bool | None = None
     removes: bool = False
+    # If a handler makes the save: the tick of its run, and the time of its attempt.
+    author: tuple[int, int] | None = None
 
     def covers(self, name: str) -> bool:
         return name.startswith(self.name) if self.name.endswith("/") else name == self.name

@@ -113,6 +113,8 @@ class _Trial:
 
     def _edit(self) -> None:
         changes = [self._draw_change() for _ in range(self._rng.choice((1, 1, 1, 2, 3)))]
+        # A handler changes only the date of the committed row, so its save has a transaction of its own.
+        changes = [one for one in changes if one.author][:1] or changes
         if self._rng.random() < 0.12:
             self._note(f"roll back {changes}")
             self._app.transact(changes, commits=False)
@@ -192,6 +194,10 @@ class _Trial:
         if (row := self._app.rows().get(name)) is None:
             return Change(name, self._draw_reminder(), paused)
         old, new = row[0], self._draw_reminder()
+        if isinstance(old.timing, Once) and (authors := [*self._app.authors.get(name, ())]) and chance > 0.7:
+            # The handler of a recent attempt saves the next date of a chain.
+            author = rng.choice(sorted(authors, key=lambda one: one[::-1])[-2:])
+            return Change(name, replace(old, timing=Once(author[0] + rng.choice((1, 5)) * HOUR_MS)), author=author)
         edited = rng.choice(
             (
                 old,
@@ -231,8 +237,7 @@ class _Trial:
         if kind is Interval:
             every_ms = rng.choice((3, 7, 24)) * HOUR_MS
             return Interval(every_ms, rng.choice((None, now_ms + rng.randrange(-2 * every_ms, 2 * every_ms))))
-        # No date is so recent that the allowance for clock skew decides.
-        return Once(now_ms + rng.choice((-1, 1, 1)) * rng.randrange(10 * MINUTE_MS, 12 * HOUR_MS))
+        return Once(now_ms + rng.choice((-1, 1, 1)) * rng.randrange(1, 12 * HOUR_MS))
 
     def _in_another_zone(self, timing: Timing) -> Timing:
         return replace(timing, zone=self._rng.choice(_ZONES)) if isinstance(timing, Cron | Days) else timing

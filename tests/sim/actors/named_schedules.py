@@ -25,6 +25,8 @@ from tests.sim.world.timeline import WALL_START_MS, Violation
 
 _HANDLERS = ("quick", "slow", "flaky", "broken", "snoozing")
 _NAMES = ("7/a", "7/b", "70/a", "7/date")
+# From level 8 on. It has a `max_runs`.
+_COURSE = "7/course"
 # All of these have a tick every EVERY_MS.
 _TIMINGS: tuple[dict[str, Any], ...] = (
     {"cron": {"expression": "*/2 * * * * *"}},
@@ -54,7 +56,7 @@ class ScheduleClient(SimClient):
         self._rows: dict[tuple[str, str], _Row] = {}
         # Each confirmed request, with its method and the values of `existed` that it got.
         self._confirmed: list[tuple[str, Message, list[bool] | None]] = []
-        self._knows_level = False
+        self._knows_level = self._knows_edit_rules = False
 
     async def _run(self) -> None:
         earlier: list[Callable[[], Awaitable[None]]] = [*[self._change_one] * 4, self._repeat_request]
@@ -64,6 +66,11 @@ class ScheduleClient(SimClient):
             self._knows_level |= any(
                 node.is_up and node.live.engine.machine.level >= levels.NAMED_SCHEDULES for node in self._nodes
             )
+            self._knows_edit_rules |= any(
+                node.is_up and node.live.engine.machine.level >= levels.DATES_IN_ORDER for node in self._nodes
+            )
+            if self._knows_edit_rules and self._rng.random() < 0.1:
+                await self._change_queue()
             await self._rng.choice(later if self._knows_level else earlier)()
         if self._knows_level:
             await self._check_list()
@@ -77,16 +84,32 @@ class ScheduleClient(SimClient):
         await self._change(self._rng.randint(2, 6), is_earlier=False)
         self._ledger.count("batches")
 
+    async def _change_queue(self) -> None:
+        """Moves a schedule to a queue without workers, and back. A run that stayed there would never end."""
+        if not self._rows:
+            return
+        (handler, name), row = self._rng.choice([*self._rows.items()])
+        for queue in ("unserved", ""):
+            request = self._new_request()
+            request.changes.add(handler=handler, name=f"{self.number}/{name}", save=row.job).save.queue = queue
+            await self._confirm("ChangeSchedules", request, Window(), [True])
+            await asyncio.sleep(self._rng.uniform(0.0, 3.0) if queue else 0)
+        self._ledger.count("changes of queue")
+
     async def _change(self, count: int, *, is_earlier: bool) -> None:
         """`is_earlier` allows only the changes that release 0.6.0 can make."""
         request, window = self._new_request(), Window(self._cluster_ms())
-        existed, dated = [], {}
+        existed, dated, replaced = [], {}, []
+        names = _NAMES[:-1] if is_earlier else (*_NAMES, _COURSE) if self._knows_edit_rules else _NAMES
         for _ in range(count):
-            at = self._rng.choice(self._handlers), self._rng.choice(_NAMES[:-1] if is_earlier else _NAMES)
-            existed.append(at in self._rows)
+            at = self._rng.choice(self._handlers), self._rng.choice(names)
+            existed.append((former := self._rows.get(at)) is not None)
             request.changes.append(change := self._draw_change(at, window, is_earlier=is_earlier))
             if change.save.HasField("run_at"):
                 dated[at] = self._rows[at].life, change.save.run_at.ToMilliseconds()
+                if self._knows_edit_rules and former and former.job.run_at != change.save.run_at:
+                    change.saved_by_execution_id = 0
+                    replaced.append((former.life, former.job.payload.decode()))
         if not is_earlier or self._rng.random() < 0.5:
             # Like the SDK, it falls back to the earlier request, under the same id.
             with suppress(*(() if self._knows_level else (NodeTooOld,))):
@@ -96,7 +119,9 @@ class ScheduleClient(SimClient):
             await self._confirm("Apply", _as_apply(request), window, None)
             self._ledger.count("earlier requests" if self._knows_level else "requests below level 7")
         for life, date_ms in dated.values():
-            life.promised_ms = date_ms if date_ms > window.confirmed_ms else 0
+            life.promised_ms = date_ms if date_ms > window.confirmed_ms or self._knows_edit_rules else 0
+        for life, payload in replaced:
+            life.replaced.add(payload)
         for life in self._watch.lives.values():
             life.stops_retries |= self._knows_level and life.removed is window
 
@@ -138,6 +163,9 @@ class ScheduleClient(SimClient):
             last_ms = row.job.run_at.ToMilliseconds() if row else 0
             version = max(last_ms + 1, self._timeline.true_ms + rng.randint(0, 4_000))
             job.run_at.FromMilliseconds(version)
+        if name == _COURSE:
+            job.max_runs = rng.randint(1, 4)
+            life.most_runs = max(life.most_runs, job.max_runs)
         if life.runs_all:
             job.overlap, job.catch_up = job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.CATCH_UP_POLICY_ALL
         job.payload = f"{life.key}/{version}".encode()

@@ -1,5 +1,8 @@
 """Checks named schedules: saves neither repeat nor lose a tick, and a removed schedule gets no further lease.
 
+From level 8 on, nor does a date that a new one has replaced. A run is leased only in its schedule's present queue, and
+no edit lets a schedule exceed the highest `max_runs` that it has had.
+
 Every recurring timing that a client saves has the same ticks, so the expected ticks do not depend on when a save took
 effect. A schedule is found through its payload, since below level 7 a save may replace its job.
 """
@@ -11,6 +14,7 @@ from dataclasses import dataclass, field
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 from tests.sim.checks.final_checks import StateView
 from tests.sim.checks.ledger import Ledger
@@ -44,8 +48,12 @@ class Life:
     stops_retries: bool = False
     # The pause and the resume of each period in which it was paused.
     pauses: list[tuple[Window, Window]] = field(default_factory=list)
-    # The single date that was saved last, if that save was confirmed before the date.
+    # The single date that was saved last, if that save was confirmed before the date, or at level 8.
     promised_ms: int = 0
+    # The payloads of the dates whose replacement at level 8 is confirmed.
+    replaced: set[str] = field(default_factory=set)
+    # The highest `max_runs` that was saved, or 0.
+    most_runs: int = 0
 
     @property
     def is_paused(self) -> bool:
@@ -68,12 +76,20 @@ class ScheduleWatch:
         # The token of each execution's latest lease.
         self._tokens: dict[int, int] = {}
 
-    def execution_changed(self, _context: ApplyContext, execution: int, execution_row: bytes) -> None:
+    def execution_changed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
         row = rows.ExecutionRow.unpack(execution_row)
         if row.status == ExecutionState.LEASED and self._tokens.get(execution) != row.token:
             self._tokens[execution] = row.token
             if (life := self._life_of(self._ledger.history.payloads[execution])).stops_retries:
                 raise Violation(f"execution {execution} is leased after the removal of {life.name} was confirmed")
+            if self._ledger.history.payloads[execution] in life.replaced:
+                raise Violation(f"execution {execution} is leased after {life.name} got a new date")
+            job_row = job_table.get_existing(context.writer, execution_row[rows.EXECUTION_JOB])
+            own, present = map(
+                context.catalog.profile, (execution_row[rows.EXECUTION_PROFILE], job_row[rows.JOB_PROFILE])
+            )
+            if own.queue != present.queue:
+                raise Violation(f"execution {execution} is leased in a queue that {life.name} has left")
 
     def check_finally(self, view: StateView, until_ms: int) -> str:
         """Accounts for every tick before `until_ms`, and returns a summary."""
@@ -89,6 +105,9 @@ class ScheduleWatch:
                 raise Violation(f"{life.name} ran for {tick_ms}, although it was paused")
             if life.stops_retries and row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
                 raise Violation(f"{life.name} is removed, but execution {execution} is still its dead letter")
+        for key, ran_ms in ticks.items():
+            if 0 < (life := self.lives[key]).most_runs < len(ran_ms):
+                raise Violation(f"{life.name} ran for {ran_ms}, although its max_runs was at most {life.most_runs}")
         if repeated := [run for run, count in runs.items() if count > 1]:
             raise Violation(f"ticks ran twice: {repeated}")
         of_jobs = {keys.unpack_id(key): value.decode() for key, value in view.table("payloads")} | archive.payloads
@@ -97,7 +116,8 @@ class ScheduleWatch:
                 _check_skip(life, skip)
                 ticks[life.key] += range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS)
         for life in self.lives.values():
-            _check_ticks(life, sorted(ticks[life.key]), until_ms)
+            if not life.most_runs:
+                _check_ticks(life, sorted(ticks[life.key]), until_ms)
         return f"{runs.total()} runs of {len(self.lives)} named schedules"
 
     def _life_of(self, payload: str) -> Life:

@@ -54,12 +54,12 @@ _KIND_OF_WORD = {
     "Job": resource_kinds.JOB,
 }
 # Id fields that need no check because they select no resource: request ids, the bounds of a filter, output-only fields
-# (which services refuse or ignore), node ids, and the execution id of a dedup claim or a step, which is valid only
-# with its fencing token.
+# (which services refuse or ignore), node ids, the execution id of a dedup claim or a step, which is valid only with its
+# fencing token, and that of a schedule's save, which is only compared with the schedule's own runs.
 _UNCHECKED_IDS = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
-    r"|StepCall\.execution_id|Parent\..*"
+    r"|StepCall\.execution_id|Parent\..*|ScheduleChange\.saved_by_execution_id"
 )
 # These message fields are checked even when unset. A missing filter would match all namespaces. An update with `queue`
 # in its mask but no `job` message would move the job to the default queue, which the grant may not include.

@@ -131,7 +131,14 @@ def update_command(
         changes_name=changes_name,
         changes_payload=changes_payload,
         changes_schedule=changes_schedule,
+        begins_course=restarts and _has_new_start(stored, timed.job, now_ms),
     )
+
+
+def _has_new_start(stored: job_pb2.Job, given: job_pb2.Job, now_ms: int) -> bool:
+    """Whether an update gives a start that lies in the future, and differs from the stored one."""
+    start = (given.cron if given.HasField("cron") else given.interval).start
+    return start.ToMilliseconds() > now_ms and start != stored.cron.start
 
 
 def check_identity_kept(view: View, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> None:

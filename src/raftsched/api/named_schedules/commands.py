@@ -43,12 +43,19 @@ def command_of(portions: Sequence[Portion], now_ms: int, find: FindCalendar) -> 
     command = command_pb2.Command()
     change, edits = command.change_schedules, [edit for one in portions for edit in one.edits]
     change.requests.extend(one.request for one in portions)
-    for action, name, paused, _, record, age_ms, _, after, expected in edits:
-        if paused is None and not (age_ms or after or expected):
+    for action, name, paused, _, record, age_ms, _, after, expected, saved_by in edits:
+        if paused is None and saved_by is None and not (age_ms or after or expected):
             change.edits.add(action=action, name=name, record=record)
         else:
             change.edits.add(
-                action=action, name=name, paused=paused, record=record, age_ms=age_ms, after=after, expected=expected
+                action=action,
+                name=name,
+                paused=paused,
+                record=record,
+                age_ms=age_ms,
+                after=after,
+                expected=expected,
+                saved_by=saved_by,
             )
     if with_jobs := [one for one in edits if one.job]:
         try:

@@ -1,6 +1,7 @@
 """Validates the changes of a ChangeSchedulesRequest, and converts each to an Edit. Their jobs are validated later."""
 
 from collections.abc import Sequence
+from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from raftsched.internal.v1.command_pb2 import AskedTimes, ScheduleEdit, Schedule
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule, days_of_interval
+from raftsched.model.zones import zone
 from raftsched.state.queries.jobs import find_job_by_name
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
@@ -44,6 +46,7 @@ class Edit(NamedTuple):
     run_ms: int | None = None
     after: bytes = b""
     expected: bytes = b""
+    saved_by: int | None = None
 
     @property
     def removes(self) -> bool:
@@ -76,8 +79,8 @@ class Changes:
             except RaftschedError as error:
                 error.field = f"changes[{at}].{error.field}"
                 raise
-        # The fingerprint only detects a reused request id. It leaves out `age` and the task's version, in which a retry
-        # by a relay or by the next deployment differs.
+        # The fingerprint only detects a reused request id. It leaves out `age`, the saving execution and the task's
+        # version, in which a retry by a relay or by the next deployment differs.
         actions = "".join([f"{one.action} {one.paused} {one.name}\n" for one in self.edits])
         self.fingerprint = keys.digest_key((actions.encode(), b"".join(self._hashed)))[:FINGERPRINT_BYTES]
 
@@ -101,6 +104,8 @@ class Changes:
         paused = change.paused if change.HasField("paused") else None
         if change.page_token and action != "remove_all":
             raise InvalidField("applies only to remove_all; leave it unset", field="page_token")
+        if change.HasField("saved_by_execution_id") and not change.save.HasField("run_at"):
+            raise InvalidField("applies only to a save with run_at; leave it unset", field="saved_by_execution_id")
         if action == "save":
             return self._save(change, name, paused)
         if change.task_version or change.own_settings:
@@ -151,7 +156,8 @@ class Changes:
         age_ms = max(0, change.age.ToMilliseconds()) if change.HasField("age") else 0
         serialized = job.SerializeToString()
         self._hashed.append(_with_sorted_labels(serialized) if label_count > 1 else serialized)
-        return Edit(ScheduleEdit.ACTION_SAVE, name, paused, serialized, record, age_ms, run_ms)
+        saved_by = change.saved_by_execution_id if change.HasField("saved_by_execution_id") else None
+        return Edit(ScheduleEdit.ACTION_SAVE, name, paused, serialized, record, age_ms, run_ms, saved_by=saved_by)
 
 
 def job_name(handler: str, name: str) -> str:
@@ -190,11 +196,12 @@ def record_of(
 
 
 def _local_start(job: job_pb2.Job) -> AskedTimes:
-    """Returns the first day and the time of an interval with a time zone, since the state machine knows no zones."""
+    """Returns the start of a cron schedule in local time, since the state machine knows no zones."""
     schedule = CronSchedule.of(stored := schedule_of_cron(job, job.namespace, limits.HORIZON_MS))
-    return AskedTimes(
-        start=f"{schedule.first_day} {schedule.expressions[0]}" if days_of_interval(stored.expression) else ""
-    )
+    if days_of_interval(stored.expression):
+        return AskedTimes(start=f"{schedule.first_day} {schedule.expressions[0]}")
+    start = datetime.fromtimestamp(stored.start_ms // 1000, zone(stored.time_zone))
+    return AskedTimes(start=start.replace(tzinfo=None).isoformat())
 
 
 def _fill_in(job: job_pb2.Job, **fields: str) -> None:

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Unpack
 
+from raftsched.client.attempt import current
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
@@ -112,10 +113,11 @@ class NamedSchedule(Generic[P]):
         Returns the next run, or None if none is to come. Arguments, errors and the timeout are those of `Task.send`.
 
         A repeat without a difference changes nothing, and keeps the phase of an interval. A run in progress keeps its
-        arguments. A `run_at` runs once for each new date. A date in the past means now, unless the schedule has run.
+        arguments. A `run_at` runs once for each new date. A date in the past means now, if it is later than the date of
+        the last run. A new date cancels the retries of the former one, unless that date's own handler saves it.
 
-        A schedule that has reached `max_runs` restarts, and counts from zero, if its ticks change other than by the
-        time zone, or if the limit is raised or removed. A relative `start` or `end` counts from the first call that
+        `max_runs` counts the runs since a limit was first set, so raising 7 to 10 adds three. Only a changed, future
+        `start` makes a finished schedule count from zero. A relative `start` or `end` counts from the first call that
         gave that value, so renew a schedule with an absolute `end`.
 
         With `using(request_id=...)`, the repeat of a call does not undo later calls.
@@ -143,6 +145,8 @@ class NamedSchedule(Generic[P]):
         job.name, job.payload = self.job_name, payload
         if self._paused is not None:
             change.paused = self._paused
+        if job.HasField("run_at"):
+            change.saved_by_execution_id = current.execution_id()
         return OutgoingSchedule(self._origin, change, partial(self._spec, payload), self._request_id, self._sender)
 
     def _spec(self, payload: bytes | None = None) -> JobSpec:

@@ -344,7 +344,7 @@ class CallError(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., field: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key", "at_most_once", "at_most_once_grace_ms", "fifo")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key", "at_most_once", "at_most_once_grace_ms", "fifo", "counts_runs")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -381,6 +381,7 @@ class Profile(_message.Message):
     AT_MOST_ONCE_FIELD_NUMBER: _ClassVar[int]
     AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     FIFO_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_RUNS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -417,7 +418,8 @@ class Profile(_message.Message):
     at_most_once: bool
     at_most_once_grace_ms: int
     fifo: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ..., fifo: bool = ...) -> None: ...
+    counts_runs: bool
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ..., fifo: bool = ..., counts_runs: bool = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
@@ -614,7 +616,7 @@ class ScheduleRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., count: _Optional[int] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., id_tags: _Optional[bytes] = ..., caller: _Optional[bytes] = ..., queues: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ScheduleEdit(_message.Message):
-    __slots__ = ("action", "name", "paused", "record", "age_ms", "after", "expected")
+    __slots__ = ("action", "name", "paused", "record", "age_ms", "after", "expected", "saved_by")
     class Action(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ACTION_UNSPECIFIED: _ClassVar[ScheduleEdit.Action]
@@ -634,6 +636,7 @@ class ScheduleEdit(_message.Message):
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_FIELD_NUMBER: _ClassVar[int]
+    SAVED_BY_FIELD_NUMBER: _ClassVar[int]
     action: ScheduleEdit.Action
     name: str
     paused: bool
@@ -641,7 +644,8 @@ class ScheduleEdit(_message.Message):
     age_ms: int
     after: bytes
     expected: bytes
-    def __init__(self, action: _Optional[_Union[ScheduleEdit.Action, str]] = ..., name: _Optional[str] = ..., paused: bool = ..., record: _Optional[bytes] = ..., age_ms: _Optional[int] = ..., after: _Optional[bytes] = ..., expected: _Optional[bytes] = ...) -> None: ...
+    saved_by: int
+    def __init__(self, action: _Optional[_Union[ScheduleEdit.Action, str]] = ..., name: _Optional[str] = ..., paused: bool = ..., record: _Optional[bytes] = ..., age_ms: _Optional[int] = ..., after: _Optional[bytes] = ..., expected: _Optional[bytes] = ..., saved_by: _Optional[int] = ...) -> None: ...
 
 class ScheduleRecord(_message.Message):
     __slots__ = ("group", "times", "catches_up", "knows_own_settings", "own_settings", "was_moved")
@@ -1401,20 +1405,22 @@ class TriggerJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: bool = ..., refuse_overlap: bool = ..., key: _Optional[str] = ..., content_type: _Optional[str] = ..., is_type_stated: bool = ...) -> None: ...
 
 class UpdateJob(_message.Message):
-    __slots__ = ("job", "etag", "settings", "changes_name", "changes_payload", "changes_schedule")
+    __slots__ = ("job", "etag", "settings", "changes_name", "changes_payload", "changes_schedule", "begins_course")
     JOB_FIELD_NUMBER: _ClassVar[int]
     ETAG_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_NAME_FIELD_NUMBER: _ClassVar[int]
     CHANGES_PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     CHANGES_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    BEGINS_COURSE_FIELD_NUMBER: _ClassVar[int]
     job: int
     etag: str
     settings: CreateJobs
     changes_name: bool
     changes_payload: bool
     changes_schedule: bool
-    def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: bool = ..., changes_payload: bool = ..., changes_schedule: bool = ...) -> None: ...
+    begins_course: bool
+    def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: bool = ..., changes_payload: bool = ..., changes_schedule: bool = ..., begins_course: bool = ...) -> None: ...
 
 class Ensure(_message.Message):
     __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes", "removed_upstreams", "task_revision", "is_dormant")

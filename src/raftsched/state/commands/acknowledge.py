@@ -17,6 +17,7 @@ from raftsched.state.context import ApplyContext, check_column, check_time, chec
 from raftsched.state.results import Acknowledged
 from raftsched.state.rules.children import returning
 from raftsched.state.rules.executions import (
+    current_handler,
     lease_blocks,
     outputs,
     reports,
@@ -127,6 +128,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         # The next lease charges the rate limits again.
         context.limits_eased(context.limits.refund(context.catalog.columns(pending["profile"]), context.now_ms))
         start_deadline.watch_again(context, pending)
+        current_handler.on_ready_again(context, pending)
     for execution_key, execution_row in leased.where(is_cancelled).items():
         end_as_revoked(context, execution_key, execution_row)
 

@@ -7,7 +7,8 @@ the newest execution to the oldest, and cancels those that wait. A leased execut
 wait again. A second pass therefore starts at the newest leased execution, and waits at each until its lease ends.
 
 The pause or the removal of a named schedule makes the same passes. They then spare the flows that have begun, and the
-runs after a resume. A removal also discards the job's dead letters, which nobody could replay.
+runs after a resume. A removal also discards the job's dead letters, which nobody could replay. A new single date makes
+the passes for the former date's run alone.
 
 Invariant: the job stays in `context.cancelling` until the last pass ends, so no execution gets a new lease.
 """
@@ -45,11 +46,14 @@ def begin_level(context: ApplyContext) -> None:
         cancellation.set_timer(context, _EARLIER_JOBS, meta_keys.META_CANCELLING)
 
 
-def stop_runs(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    """Begins the passes over the present executions of a named schedule that is paused or removed."""
+def stop_runs(context: ApplyContext, packed_job: bytes, job_row: bytes, oldest: bytes = b"") -> None:
+    """Begins the passes over the present executions of a named schedule, from `oldest` on if that is given."""
     if (newest := job_row[rows.JOB_LAST_EXECUTION]) != keys.NO_EXECUTION:
         has_timer = packed_job in context.cancelling
-        cancellation.cancel_when_leased(context, packed_job, newest)
+        if oldest and has_timer:
+            # The flag must still cover the executions of the earlier stop.
+            oldest = min(oldest, cancellation.flagged_range(context, packed_job)[1])
+        cancellation.cancel_when_leased(context, packed_job, newest + oldest)
         if not (_cancel_some(context, packed_job, newest + keys.NO_EXECUTION, _FIRST_SLICE_ROWS) or has_timer):
             removal.forget_cancelling(context, packed_job)
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import cancelled_backlog, delete, restamp, run_timeouts, schedules, sessions, set_level
+from raftsched.state.commands.named_schedules import rerouting
 from raftsched.state.commands.rewind.slices import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
@@ -32,6 +33,7 @@ _BACKGROUND_WORK: dict[int, Callable[[ApplyContext, bytes], None]] = {
     keys.DELETION: delete.remove_more,
     keys.BACKFILL: backfill_slices.advance,
     keys.CANCELLATION: cancelled_backlog.advance,
+    keys.REROUTING: rerouting.advance,
 }
 
 

@@ -10,6 +10,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import SizeBudget
 from raftsched.state.commands import cancelled_backlog, restamp, sweep, verify
+from raftsched.state.commands.named_schedules import rerouting
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import indexing, pause_migration, retirements
 from raftsched.state.earlier.paces import migration as pace_migration
@@ -120,4 +121,5 @@ _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
     levels.LEVEL_5: (journal.begin_level, outdating.begin_level, compaction.begin_level),
     levels.LEVEL_6: (search_texts.begin_level, _note_last_execution),
+    levels.LEVEL_8: (rerouting.begin_level,),
 }

@@ -11,6 +11,7 @@ from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, 
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import schedules
+from raftsched.state.commands.named_schedules import courses, last_run, rerouting
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
@@ -52,13 +53,12 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     return write_update(context, command)
 
 
-def write_update(
-    context: ApplyContext, command: command_pb2.UpdateJob, *, keeps_runs: bool = False, is_save: bool = False
-) -> JobChanged:
+def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, is_save: bool = False) -> JobChanged:
     """Applies an update that has passed `check_update`.
 
-    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts, except with `keeps_runs`. `is_save`
-    is for a named schedule: a date in the past is kept, and the caller requests a sweep if one is needed.
+    If a COMPLETED job gets a schedule, its count of runs for `max_runs` restarts. That of a named schedule does so only
+    with `command.begins_course`. `is_save` is for the save of a named schedule: a date in the past is kept, and the
+    caller requests a sweep if one is needed.
     """
     settings = command.settings
     packed_job, job_row = job_lookup.find(context, command.job)
@@ -67,9 +67,12 @@ def write_update(
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0])
+    before = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if has_course := courses.has_course(context, packed_job, job_row):
+        profile = courses.next_profile(context, job_row, profile)
     if not is_save:
         context.catalog.marks.note_reference_dropped()
-        if changes_schedule:
+        if changes_schedule or (has_course and profile.message.max_runs != before.message.max_runs):
             schedule_records.mark_moved(context.writer, packed_job)
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, packed_job)
@@ -80,6 +83,8 @@ def write_update(
         schedule_end.skip_due_ticks(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
     processed_ms = processed_until_ms(context, packed_job, job_row) if changes_schedule else 0
     if changes_schedule:
+        if has_course:
+            last_run.remember(context, packed_job, job_row)
         schedule_end.leave_schedule(context, packed_job, job_row)
         if not settings.schedules and context.level >= levels.BACKFILLS_END_WITH_JOB:
             backfills.cancel_running(context, packed_job)
@@ -94,19 +99,24 @@ def write_update(
     job_row = _change_name_and_labels(context, command, packed_job, job_row, profile)
     job_table.put(context.writer, packed_job, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
-    current_handler.reroute_stranded(context, packed_job, job_row)
+    if profile.queue != before.queue and current_handler.follows_schedule(context, packed_job, job_row):
+        rerouting.move_runs(context, packed_job, job_row)
+    else:
+        current_handler.reroute_stranded(context, packed_job, job_row)
     if changes_schedule:
         due_ms = new.due_ms if settings.schedules or is_save else max(new.due_ms, context.now_ms)
         _change_schedule(context, settings, packed_job, job_row, profile, due_ms=due_ms, after_ms=processed_ms)
         since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
-        if not keeps_runs:
+        if command.begins_course or not (is_save or has_course):
             context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS))
         _take_name(context, packed_job, job_row, profile.message.namespace)
         if stays_paused:
             completed_pause.resume(context, packed_job)
             _pause_again(context, packed_job)
+    if has_course and not is_save:
+        courses.complete_at_max_runs(context, packed_job)
     return JobChanged(command.job)
 
 

@@ -12,6 +12,7 @@ from raftsched.internal.v1.command_pb2 import Command, CreateJobs
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import retention
+from raftsched.state.commands.named_schedules.batch import apply_change_schedules
 from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.table import APPLY, Apply
 from raftsched.state.context import ApplyContext, CircuitRules
@@ -20,6 +21,7 @@ from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
 from raftsched.state.earlier import retention as earlier_retention
 from raftsched.state.earlier import retries as earlier_retries
+from raftsched.state.earlier import schedule_saves
 from raftsched.state.earlier.create_each import apply_create_each
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.fire import apply_fire_at_level_3
@@ -43,7 +45,9 @@ class Commands(NamedTuple):
 # Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
 # must descend. None means that the command does not exist.
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
-    levels.LEVEL_7: {},
+    levels.LEVEL_7: {
+        "change_schedules": partial(apply_change_schedules, rules=schedule_saves.RULES),
+    },
     levels.LEVEL_6: {
         "close_circuits": None,
         "change_schedules": None,

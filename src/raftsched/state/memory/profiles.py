@@ -162,7 +162,7 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     overlap, limit, jitter_ms = message.overlap, message.overlap_limit, message.jitter_ms
     start_deadline_ms, is_around = message.start_deadline_ms, message.jitter_around
     tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
-    fires_in_batches = not tracks_unfinished and not start_deadline_ms and not message.max_runs
+    fires_in_batches = not tracks_unfinished and not start_deadline_ms and not (message.max_runs or message.counts_runs)
     catch_up, window_ms, interval_ms = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
     rules = {
         "source": _source(message.namespace, message.queue, message.handler),

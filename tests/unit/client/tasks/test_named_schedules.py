@@ -86,11 +86,11 @@ def test_a_change_keeps_the_job_and_its_pause(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("timing", [{"cron": "@hourly"}, {"every": HOUR}, {"every": HOUR, "start": HOUR / 2}])
-def test_a_completed_schedule_restarts_only_if_more_runs_are_allowed(cluster: LocalCluster, timing: Any) -> None:
-    for user, max_runs in enumerate((2, 2, 1, 2, 0)):
+def test_a_completed_schedule_continues_only_if_more_runs_are_allowed(cluster: LocalCluster, timing: Any) -> None:
+    for user, max_runs in enumerate((2, 2, 1, 3, 0)):
         digest.recurring("a", max_runs=max_runs, **timing).schedule(user)
         cluster.advance(3 * HOUR)
-    assert runs == [0, 0, 3, 3, 4, 4, 4]
+    assert runs == [0, 0, 3, 4, 4, 4]
 
 
 @pytest.mark.parametrize("restarts", [False, True])

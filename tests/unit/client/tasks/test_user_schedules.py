@@ -155,14 +155,6 @@ def test_retention_keeps_every_finished_schedule(cluster: LocalCluster) -> None:
     assert hours(cluster, DAY) == []
 
 
-def test_only_new_ticks_restart_a_finished_course(cluster: LocalCluster) -> None:
-    def save(cron: str, zone: str) -> int:
-        remind.recurring("a", cron=cron, time_zone=zone, max_runs=2).schedule()
-        return len(cluster.advance(3 * DAY))
-
-    assert [save("0 8 * * *", "UTC"), save("0 8 * * *", "Asia/Tokyo"), save("0 9 * * *", "Asia/Tokyo")] == [2, 0, 2]
-
-
 @pytest.mark.parametrize("timing", [{"cron": "0 1 * * *"}, {"run_at": MONDAY + HOUR}])
 @pytest.mark.parametrize("outcome", ["fails", "snoozes", "leaves"])
 def test_a_removed_schedule_starts_no_further_attempt(cluster: LocalCluster, outcome: str, timing: Any) -> None:
@@ -237,7 +229,7 @@ def test_a_run_that_waits_for_a_worker_ends_with_a_pause_or_a_later_date() -> No
         for name in ("a", "queued"):
             assert (remind.pause(name), remind.resume(name)) == (True, True)
         remind.recurring("b", run_at=MONDAY + 3.75 * HOUR).schedule()
-        remind.recurring("c", run_at=MONDAY + 2 * HOUR).schedule()
+        remind.recurring("c", run_at=MONDAY + HOUR / 2).schedule()
         for date in (MONDAY + DAY, MONDAY + HOUR):
             remind.recurring("d", run_at=date).schedule()
         cluster.add_worker(app)
@@ -250,20 +242,6 @@ def test_an_edit_to_a_past_date_keeps_the_deadline(cluster: LocalCluster, before
     remind.recurring("a", **before).schedule()
     remind.using(start_deadline=HOUR).recurring("a", run_at=MONDAY - late).schedule()
     assert hours(cluster, 2 * DAY) == ran
-
-
-def test_a_finished_interval_restarts_only_with_other_ticks(cluster: LocalCluster) -> None:
-    def in_zone(hour: int, zone: str) -> int:
-        start = datetime(2030, 3, 18, hour, tzinfo=ZoneInfo(zone))
-        remind.recurring("a", every=2 * DAY, start=start, time_zone=zone, max_runs=1).schedule()
-        return len(cluster.advance(3 * DAY))
-
-    def since(start: datetime | None) -> int:
-        remind.recurring("b", every=HOUR, start=start, max_runs=1).schedule()
-        return len(cluster.advance(2 * HOUR))
-
-    assert [*map(since, (MONDAY + HOUR, None, MONDAY + HOUR, MONDAY + 7 * HOUR, MONDAY + HOUR / 2))] == [1, 0, 0, 1, 1]
-    assert [in_zone(9, "UTC"), in_zone(9, "Asia/Tokyo"), in_zone(20, "America/New_York")] == [1, 0, 1]
 
 
 def test_a_removal_discards_the_dead_letters(cluster: LocalCluster) -> None:

@@ -66,13 +66,15 @@ class _Edit(NamedTuple):
     job: int
 
 
-def apply_change_schedules(context: ApplyContext, command: command_pb2.ChangeSchedules) -> SchedulesChanged:
+def apply_change_schedules(
+    context: ApplyContext, command: command_pb2.ChangeSchedules, rules: saving.Rules = saving.RULES
+) -> SchedulesChanged:
     """Raises InvalidField only if the command is malformed, or names a missing calendar."""
     requests = command.requests[:]
     edits = _checked_edits(context, requests, command.edits[:])
     checked = check_create(context, command.jobs) if command.HasField("jobs") else None
     _check_jobs(edits, checked)
-    batch, remaining = _Batch(context, command, edits, checked), iter(edits)
+    batch, remaining = _Batch(context, command, edits, checked, rules), iter(edits)
     outcomes = [batch.apply(request, [*islice(remaining, request.count)]) for request in requests]
     batch.finish()
     return SchedulesChanged(outcomes)
@@ -128,8 +130,14 @@ class _Batch:
     """
 
     def __init__(
-        self, context: ApplyContext, command: command_pb2.ChangeSchedules, edits: list[_Edit], saves: CheckedJobs | None
+        self,
+        context: ApplyContext,
+        command: command_pb2.ChangeSchedules,
+        edits: list[_Edit],
+        saves: CheckedJobs | None,
+        rules: saving.Rules,
     ) -> None:
+        self._rules = rules
         self._context, self._saves, self._refuses_new = context, saves, command.refuses_new
         self._budget, self._reserved_tokens = Budget(context.writer, _BUDGET_ROWS), len(command.requests) + _EDIT_TOKENS
         self._is_spent = False
@@ -264,6 +272,9 @@ class _Batch:
         if wanted and wanted.profile.id != rows.number_at(job_row, rows.JOB_PROFILE):
             context.catalog.marks.note_reference_dropped()
         self._check(edit, packed_job, job_row, wanted)
+        if wanted and asked.action == ScheduleEdit.ACTION_SAVE and saving.is_outdated(context, *found, wanted):
+            context.catalog.marks.note_reference_dropped()
+            return True
         before = saving.put_record(context, packed_job, job_row, wanted.record if wanted else b"")
         if wanted and asked.action == ScheduleEdit.ACTION_REFRESH:
             return saving.refresh(context, packed_job, job_row, wanted) and self._record(edit, "job.update", packed_job)
@@ -277,8 +288,10 @@ class _Batch:
         # An operator's PauseJob has left the runs alone, so they end even if the job was paused already.
         if asked.paused:
             outcome.leased += saving.stop_paused(context, packed_job)
-        if wanted and saving.save(context, packed_job, wanted, before, asked.age_ms, outcome):
-            self._record(edit, "job.update", packed_job)
+        if wanted:
+            save = saving.Save(packed_job, job_table.get_existing(context.writer, packed_job), before, wanted)
+            if saving.save(context, save, self._rules, outcome):
+                self._record(edit, "job.update", packed_job)
         return True
 
     def _check(self, edit: _Edit, packed_job: bytes, job_row: bytes, wanted: saving.Wanted | None) -> None:
@@ -298,9 +311,9 @@ class _Batch:
         (profile,) = self._context.catalog.by_id([self._profile_ids[at]])
         schedule = self._saves.command.schedules[jobs.schedules[at] - 1] if jobs.schedules[at] else None
         serialized = self._saves.command.profiles[jobs.profiles[at]]
-        return saving.Wanted(
-            profile, serialized, schedule, jobs.due_ms[at], jobs.payloads[at], jobs.labels[at], edit.asked.record
-        )
+        asked, job = edit.asked, (jobs.due_ms[at], jobs.payloads[at], jobs.labels[at])
+        saved_by = asked.saved_by if asked.HasField("saved_by") else None
+        return saving.Wanted(profile, serialized, schedule, *job, asked.record, asked.age_ms, saved_by)
 
     def _record(self, edit: _Edit, action: str, packed_job: bytes) -> bool:
         job = keys.unpack_id(packed_job)

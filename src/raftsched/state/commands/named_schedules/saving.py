@@ -3,39 +3,33 @@
 Saving repeats no past run:
 
 * Only a timing that differs from the one saved before moves the job.
-* A single date that was already past at the save does not run, if the schedule has run before or has finished. Nor
-  does one up to its last run, however long the save has waited. Any other new timing replaces a run for the earlier
-  date that has not begun.
-* A schedule that has reached `max_runs` restarts if its ticks change, or if the limit is raised. Another time zone for
-  the same expressions does not count as a change of its ticks.
+* A single date in the past runs only if it is later than the date of the last run (last_run.py). Any other new timing
+  replaces a run for the earlier date that has not begun. A new date also ends that run's retries (stopping.py).
+* A schedule keeps its count for `max_runs` (courses.py). If it has finished, a higher limit lets it continue.
 """
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleRecord
+from raftsched.model import levels
 from raftsched.model.errors import NameTaken, OwnedByOther
-from raftsched.model.limits import CLOCK_SKEW_MS
-from raftsched.model.recurrence import days_of_interval
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import update
-from raftsched.state.commands.named_schedules import stopping
+from raftsched.state.commands.named_schedules import courses, last_run, stopping
 from raftsched.state.commands.pause import resume_job, skips_missed_ticks
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import CancelNeedsWorker, ScheduleOutcome
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.occurrences import overlap
-from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
-from raftsched.state.rules.stopping import pausing, schedule_end
+from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, job_table, payloads, schedule_records
 from raftsched.v1 import execution_pb2
 
 _FINISHED = (rows.JOB_COMPLETED, rows.JOB_FIRED)
-# The search for a schedule's last run passes over this many cancelled ones.
-_MAX_CANCELLED_RUNS = 10
 
 
 class Wanted(NamedTuple):
@@ -51,6 +45,38 @@ class Wanted(NamedTuple):
     # As in the job's row.
     labels: bytes
     record: bytes
+    # How long ago the application made the save, and ScheduleChange.saved_by_execution_id.
+    age_ms: int
+    saved_by: int | None
+
+    @property
+    def new_schedule(self) -> command_pb2.Schedule | None:
+        return command_pb2.Schedule.FromString(self.schedule.schedule) if self.schedule is not None else None
+
+    @property
+    def start(self) -> str:
+        """The start as the application gave it; see AskedTimes."""
+        return ScheduleRecord.FromString(self.record).times.start
+
+
+class Save(NamedTuple):
+    """One save of a stored schedule. `job_row` and `before`, the record, are as they were before it."""
+
+    packed_job: bytes
+    job_row: bytes
+    before: ScheduleRecord
+    wanted: Wanted
+
+
+class Rules(NamedTuple):
+    """The decisions about a save that differ between the levels."""
+
+    # Whether a finished schedule gets its timing anew, even if that is unchanged.
+    restarts: Callable[[ApplyContext, Save], bool]
+    # Whether a finished schedule that gets a timing counts its runs from zero.
+    begins_course: Callable[[ApplyContext, Save], bool]
+    # Whether a new single date does not run.
+    is_stale: Callable[[ApplyContext, Save], bool]
 
 
 def check_adoptable(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
@@ -120,92 +146,111 @@ def resume(context: ApplyContext, packed_job: bytes, age_ms: int) -> None:
 
 def refresh(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted: Wanted) -> bool:
     """Gives the job the wanted settings and labels. Returns whether they differed."""
-    if differs := _changes_settings(job_row, wanted):
+    if differs := _changes_settings(context, job_row, wanted):
         update.write_update(context, _update_of(packed_job, job_row, wanted))
     return differs
 
 
-def save(
-    context: ApplyContext,
-    packed_job: bytes,
-    wanted: Wanted,
-    before: ScheduleRecord,
-    age_ms: int,
-    outcome: ScheduleOutcome,
-) -> bool:
-    """Makes the job equal to the wanted one, and returns whether they differed. `before` is its former record."""
-    job_row = job_table.get_existing(context.writer, packed_job)
+def is_outdated(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted: Wanted) -> bool:
+    """Whether the retry of an earlier run saves a following date that has fired since. Such a save changes nothing.
+
+    Otherwise it would undo the date that the later run has saved, and so end a chain of dates.
+    """
+    if context.level < levels.DATES_IN_ORDER or wanted.schedule is not None or wanted.due_ms > context.now_ms:
+        return False
+    if wanted.due_ms == rows.number_at(job_row, rows.JOB_SCHEDULED_FOR):
+        return False
+    dates_ms = stopping.dates_of_authors(context, packed_job, job_row, wanted.saved_by, wanted.age_ms)
+    return bool(dates_ms) and min(dates_ms) < wanted.due_ms <= last_run.date_ms(context, packed_job, job_row)
+
+
+def save(context: ApplyContext, one: Save, rules: Rules, outcome: ScheduleOutcome) -> bool:
+    """Makes the job equal to the wanted one, and returns whether they differed."""
+    packed_job, job_row, before, wanted = one
     command = _update_of(packed_job, job_row, wanted)
     if _changes_payload(context, packed_job, wanted):
         command.changes_payload, command.settings.jobs[0].payload = True, wanted.payload
-    stored, new = _stored_schedule(context, job_row), _wanted_schedule(wanted)
+    stored, new = stored_schedule(context, job_row), wanted.new_schedule
     moves = stored is not None and new is not None and _moves_interval(context, job_row, wanted, before)
-    restarts = _allows_more_runs(context, job_row, wanted)
-    command.changes_schedule = stored != new or (moves or restarts if new else _moves_date(job_row, wanted, before))
-    if not (command.changes_schedule or command.changes_payload or _changes_settings(job_row, wanted)):
+    command.changes_schedule = stored != new or (
+        moves or rules.restarts(context, one) if new else _moves_date(job_row, wanted, before)
+    )
+    if not (command.changes_schedule or command.changes_payload or _changes_settings(context, job_row, wanted)):
         return False
-    is_stale = new is None and command.changes_schedule and _is_stale(context, job_row, wanted.due_ms, age_ms)
+    is_stale = new is None and command.changes_schedule and rules.is_stale(context, one)
     if command.changes_schedule:
-        has_start = _is_absolute(_start_of(wanted))
-        keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or has_start)
+        command.begins_course = rules.begins_course(context, one)
+        keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or _is_absolute(wanted.start))
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
+        if not is_stale:
+            outcome.leased += _end_former_date(context, one)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
-            if not is_stale:
-                outcome.leased += stopping.withdraw_unstarted(context, packed_job, job_row)
             # An update restarts only a COMPLETED job.
             completed = rows.changed_job(job_table.get_existing(context.writer, packed_job), state=rows.JOB_COMPLETED)
             job_table.put(context.writer, packed_job, completed)
-    keeps_runs = not restarts and _changes_only_zone(
-        stored, new, keeps_local_start=before.times.start == _start_of(wanted)
-    )
-    update.write_update(context, command, keeps_runs=keeps_runs, is_save=True)
+    update.write_update(context, command, is_save=True)
     # A sweep scans every job, so it is not requested while other jobs still have the former timing.
     if stored is not None and stored != new and not _is_used(context, job_row[rows.JOB_SCHEDULE]):
         context.catalog.marks.note_reference_dropped()
     if is_stale:
-        _complete(context, packed_job, wanted.due_ms)
-    elif new is not None and wanted.profile.message.max_runs:
-        _complete_at_max_runs(context, packed_job, new.every_ms)
+        courses.complete(context, packed_job, wanted.due_ms)
+    else:
+        courses.complete_at_max_runs(context, packed_job)
     return True
+
+
+def _end_former_date(context: ApplyContext, one: Save) -> list[CancelNeedsWorker]:
+    packed_job, job_row, _, wanted = one
+    has_fired = job_row[rows.JOB_STATE] == rows.JOB_FIRED
+    leased = stopping.withdraw_unstarted(context, packed_job, job_row) if has_fired else []
+    is_date_again = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and wanted.schedule is None
+    if context.level >= levels.DATES_IN_ORDER and is_date_again and job_row[rows.JOB_STATE] in _FINISHED:
+        leased += stopping.end_retries(context, packed_job, job_row, wanted.saved_by, wanted.age_ms)
+    return [*dict.fromkeys(leased)]
+
+
+def _restarts(context: ApplyContext, one: Save) -> bool:
+    # An update may have raised the limit already, which by itself restarts no job.
+    is_updated = one.before.was_moved and one.job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
+    has_runs_left = courses.has_runs_left(context, one.packed_job, one.wanted.profile.message.max_runs)
+    return (has_runs_left and (is_updated or raises_limit(context, one))) or _begins_course(context, one)
+
+
+def _begins_course(context: ApplyContext, one: Save) -> bool:
+    """Whether a finished schedule gets a changed, future start. The same local time in another zone is no change."""
+    wanted, new = one.wanted, one.wanted.new_schedule
+    if new is None or one.job_row[rows.JOB_STATE] not in _FINISHED or "" != wanted.start == one.before.times.start:
+        return False
+    if new.every_ms:
+        return bool(wanted.start) and wanted.due_ms > context.now_ms - wanted.age_ms
+    stored = stored_schedule(context, one.job_row)
+    return new.start_ms > context.now_ms - wanted.age_ms and not (stored and stored.start_ms == new.start_ms)
+
+
+def _is_stale(context: ApplyContext, one: Save) -> bool:
+    last_ms = last_run.date_ms(context, one.packed_job, one.job_row)
+    return bool(last_ms) and one.wanted.due_ms <= min(context.now_ms, last_ms)
+
+
+RULES = Rules(_restarts, _begins_course, _is_stale)
 
 
 def _is_used(context: ApplyContext, schedule_key: bytes) -> bool:
     return any(rows.SCHEDULE.unpack_from(context.writer.get(context.tables.schedules, schedule_key) or b""))
 
 
-def _is_stale(context: ApplyContext, job_row: bytes, date_ms: int, age_ms: int) -> bool:
-    """Whether a schedule that has run gets a date that was past at the save, or is no later than its last run.
-
-    A run that was cancelled before any worker got it does not count.
-    """
-    if date_ms > context.now_ms:
-        return False
-    is_past, execution_key = date_ms < context.now_ms - age_ms - CLOCK_SKEW_MS, job_row[rows.JOB_LAST_EXECUTION]
-    for _ in range(_MAX_CANCELLED_RUNS):
-        if (execution_row := context.executions.get(execution_key)) is None:
-            break
-        last = rows.ExecutionRow.unpack(execution_row)
-        if last.token or last.status != ExecutionState.CANCELLED:
-            return is_past or date_ms <= last.scheduled_for_ms
-        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-    return is_past and (execution_key != keys.NO_EXECUTION or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED)
-
-
-def _stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
+def stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
     key = job_row[rows.JOB_SCHEDULE]
     return context.catalog.schedule(key).message if key != rows.NO_SCHEDULE else None
-
-
-def _wanted_schedule(wanted: Wanted) -> command_pb2.Schedule | None:
-    return command_pb2.Schedule.FromString(wanted.schedule.schedule) if wanted.schedule is not None else None
 
 
 def _changes_payload(context: ApplyContext, packed_job: bytes, wanted: Wanted) -> bool:
     return payloads.read_counted(context.writer, context.tables.payloads, packed_job) != wanted.payload
 
 
-def _changes_settings(job_row: bytes, wanted: Wanted) -> bool:
-    return rows.number_at(job_row, rows.JOB_PROFILE) != wanted.profile.id or rows.job_labels(job_row) != wanted.labels
+def _changes_settings(context: ApplyContext, job_row: bytes, wanted: Wanted) -> bool:
+    profile = courses.next_profile(context, job_row, wanted.profile)
+    return rows.number_at(job_row, rows.JOB_PROFILE) != profile.id or rows.job_labels(job_row) != wanted.labels
 
 
 def _update_of(packed_job: bytes, job_row: bytes, wanted: Wanted) -> command_pb2.UpdateJob:
@@ -237,7 +282,7 @@ def _is_displaced(job_row: bytes, before: ScheduleRecord) -> bool:
 
 def _moves_interval(context: ApplyContext, job_row: bytes, wanted: Wanted, before: ScheduleRecord) -> bool:
     """Whether the save shifts the ticks of a job that has an interval, by another start."""
-    every_ms, start = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms, _start_of(wanted)
+    every_ms, start = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms, wanted.start
     is_known = before.HasField("times")
     is_displaced = _is_displaced(job_row, before) and _is_absolute(start)
     if not every_ms or (is_known and before.times.start == start and not is_displaced):
@@ -253,54 +298,12 @@ def _moves_interval(context: ApplyContext, job_row: bytes, wanted: Wanted, befor
     return has_other_ticks
 
 
-def _start_of(wanted: Wanted) -> str:
-    return ScheduleRecord.FromString(wanted.record).times.start
-
-
 def _is_absolute(asked_time: str) -> bool:
     return asked_time[:1] not in ("", "+")
 
 
-def _allows_more_runs(context: ApplyContext, job_row: bytes, wanted: Wanted) -> bool:
-    limit = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.max_runs
-    is_raised = bool(limit) and not 0 < wanted.profile.message.max_runs <= limit
-    return is_raised and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
-
-
-def _changes_only_zone(
-    stored: command_pb2.Schedule | None, new: command_pb2.Schedule | None, *, keeps_local_start: bool
-) -> bool:
-    """A start and an end may differ too, because an application derives them from local times."""
-    if stored is None or new is None or stored.time_zone == new.time_zone:
-        return False
-    if days_of_interval(new.expression) and not (keeps_local_start or stored.start_ms == new.start_ms):
-        # The start gives an interval its days and its time of day.
-        return False
-    moved = command_pb2.Schedule()
-    moved.CopyFrom(stored)
-    moved.time_zone, moved.start_ms, moved.end_ms = new.time_zone, new.start_ms, new.end_ms
-    return moved == new
-
-
-def _complete_at_max_runs(context: ApplyContext, packed_job: bytes, every_ms: int) -> None:
-    """Completes a job that has no run left, so that it does not show a next tick."""
-    job_row = job_table.get_existing(context.writer, packed_job)
-    runs = int.from_bytes(context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS)) or b"")
-    limit = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.max_runs
-    if 0 < limit <= runs and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
-        last_ms = processed_until_ms(context, packed_job, job_row)
-        if every_ms:
-            # An interval keeps its phase by the time in its row.
-            last_ms -= (last_ms - rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)) % every_ms
-        _complete(context, packed_job, max(0, last_ms))
-
-
-def _complete(context: ApplyContext, packed_job: bytes, last_ms: int) -> None:
-    """Completes a job, which keeps its pause. `last_ms` becomes the time in its row."""
-    job_row = job_table.get_existing(context.writer, packed_job)
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
-        completed_pause.set_paused(context, packed_job)
-    schedule_end.complete_now(context, packed_job, job_row)
-    completed = rows.changed_job(job_row, state=rows.JOB_COMPLETED, scheduled_for_ms=last_ms)
-    job_table.put(context.writer, packed_job, completed)
+def raises_limit(context: ApplyContext, one: Save) -> bool:
+    """Whether the save raises or removes the `max_runs` of a finished schedule."""
+    limit = context.catalog.profile(one.job_row[rows.JOB_PROFILE]).message.max_runs
+    is_raised = bool(limit) and not 0 < one.wanted.profile.message.max_runs <= limit
+    return is_raised and one.job_row[rows.JOB_STATE] == rows.JOB_COMPLETED

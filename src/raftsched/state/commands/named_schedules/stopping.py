@@ -4,6 +4,9 @@ After a removal or a pause, no execution gets another attempt; see cancelled_bac
 so does a flow that has begun. A removed job is pruned, and is cancelled after them. Until then they count against the
 overlap policy of a new schedule with that name.
 
+From level 8 on, a new single date ends the former date's run in the same way, unless that run is the save's *author*:
+its handler has saved the next date of a chain.
+
 Each function returns the leased executions, which only their workers can keep from starting.
 """
 
@@ -23,6 +26,10 @@ from raftsched.store.jobs import declared_keys, job_table, retirement_flags, sch
 from raftsched.store.jobs.declarations import retiring_ids
 from raftsched.store.jobs.names import Name
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
+
+# The age of a save omits its way to the cluster, and comes from the clocks of two other machines.
+_AGE_ERROR_MS = 2_000
+_LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
@@ -57,13 +64,63 @@ def stop_unfinished(context: ApplyContext, packed_job: bytes, job_row: bytes) ->
 
 
 def withdraw_unstarted(context: ApplyContext, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
-    """Ends the run for a former date, unless it has begun. A handler that saves its next date keeps its retries."""
-    executions = [one for one in unfinished.in_flight(context, packed_job, job_row)[0] if not rows.cause_of(one[1])]
+    """Ends the run for a former date, unless it has begun."""
+    executions = _scheduled_runs(context, packed_job, job_row)
     for execution_key, execution_row in executions:
         if unfinished.is_unstarted(execution_row):
             cancellation.cancel_execution(context, execution_key, execution_row)
     first_attempts = [one for one in executions if rows.ExecutionRow.unpack(one[1]).attempt <= 1]
     return _leases_among([one for one in first_attempts if not cancellation.may_continue(context, *one)])
+
+
+def end_retries(
+    context: ApplyContext, packed_job: bytes, job_row: bytes, saved_by: int | None, age_ms: int
+) -> list[CancelNeedsWorker]:
+    """Gives the former date's run no further attempt. The runs of still earlier dates were authors, and go on."""
+    date_ms, leased = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR), []
+    for run in _scheduled_runs(context, packed_job, job_row):
+        execution_key, execution_row = run
+        is_earlier = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) < date_ms
+        if (
+            is_earlier
+            or _is_author(context, run, saved_by, age_ms)
+            or cancellation.is_begun_flow(context, execution_key)
+        ):
+            continue
+        if execution_row[rows.EXECUTION_STATUS] in _LEASED:
+            stop_runs(context, packed_job, job_row, oldest=execution_key)
+            leased.append(run)
+        else:
+            cancellation.cancel_execution(context, execution_key, execution_row)
+    return _leases_among(leased)
+
+
+def dates_of_authors(
+    context: ApplyContext, packed_job: bytes, job_row: bytes, saved_by: int | None, age_ms: int
+) -> list[int]:
+    """Returns the date of each of the schedule's runs that may have made a save."""
+    if saved_by is None:
+        runs = [one for one in _scheduled_runs(context, packed_job, job_row) if _is_author(context, one, None, age_ms)]
+    else:
+        runs = context.executions.get_many([keys.pack_id(saved_by)]) if saved_by else []
+    own = [execution_row for _, execution_row in runs if execution_row[rows.EXECUTION_JOB] == packed_job]
+    return [rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for execution_row in own]
+
+
+def _scheduled_runs(context: ApplyContext, packed_job: bytes, job_row: bytes) -> list[unfinished.Execution]:
+    return [one for one in unfinished.in_flight(context, packed_job, job_row)[0] if not rows.cause_of(one[1])]
+
+
+def _is_author(context: ApplyContext, run: unfinished.Execution, saved_by: int | None, age_ms: int) -> bool:
+    """If the save names no author, the run counts as such if one of its attempts may have been running at the time."""
+    if saved_by is not None:
+        return saved_by == keys.unpack_id(run[0])
+    row, saved_ms = rows.ExecutionRow.unpack(run[1]), context.now_ms - age_ms
+    if not age_ms:
+        return row.status in _LEASED
+    # A lost lease leaves no end time.
+    ended_ms = context.now_ms if row.status in _LEASED or row.ended_ms < row.leased_ms else row.ended_ms
+    return bool(row.token) and row.fired_ms - _AGE_ERROR_MS <= saved_ms <= ended_ms + _AGE_ERROR_MS
 
 
 def _leases_among(executions: Iterable[unfinished.Execution]) -> list[CancelNeedsWorker]:

@@ -2,7 +2,12 @@
 
 An execution keeps the profile (the interned job settings) that it fired with. Without this module, renaming a job's
 handler or queue would strand its waiting executions and its replays, since no worker would serve them.
+
+From level 8 on, the executions of a named schedule do not depend on which workers are connected. Those that wait move
+when the schedule does (commands/named_schedules/rerouting.py). A leased one moves when it is next made ready.
 """
+
+from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -12,6 +17,8 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table, schedule_records
 
 _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED)
 
@@ -64,13 +71,49 @@ def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -
             handlers.takes(own.message.handler, own.message.namespace, is_large=is_large) for handlers in worker_groups
         ):
             continue
-        present = profile_for(context, job_row, execution_row)
-        if present.id == own.id:
-            continue
-        context.executions.put(
-            execution_key, rows.changed_execution(execution_row, profile=present.id), same_state=True
-        )
-        if status == ExecutionState.PENDING:
-            ready, execution = context.ready_for(execution_row[rows.EXECUTION_SUSPICION]), keys.unpack_id(execution_key)
-            ready.remove(execution, own)
-            ready.add_each({execution: present})
+        _move(context, job_row, execution_key, execution_row)
+
+
+def follows_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    """Whether the job's executions always move to its queue. That includes a flow of a schedule that was removed."""
+    if context.level < levels.RUNS_FOLLOW_SCHEDULES or job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
+        return False
+    namespace, writer = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace, context.writer
+    is_saved = schedule_records.is_saved_by_name(writer, packed_job, namespace, rows.job_name(job_row))
+    return is_saved or schedule_records.was_removed(writer, packed_job)
+
+
+def move_waiting(context: ApplyContext, job_row: bytes, executions: Iterable[unfinished.Execution]) -> None:
+    """Moves those of the job's executions that wait in another queue than the job's."""
+    queue = context.catalog.profile(job_row[rows.JOB_PROFILE]).queue
+    for execution_key, execution_row in executions:
+        is_waiting = execution_row[rows.EXECUTION_STATUS] in _WAITING
+        if is_waiting and context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).queue != queue:
+            _move(context, job_row, execution_key, execution_row)
+
+
+def on_ready_again(context: ApplyContext, ready: ExecutionBatch) -> None:
+    """Call after executions have returned to the ready queue, since their schedules may have moved meanwhile."""
+    if context.level < levels.RUNS_FOLLOW_SCHEDULES:
+        return
+    packed_jobs = ready.packed_jobs()
+    job_rows = job_table.get_definitions(context.writer, packed_jobs)
+    named = [job for job, job_row in job_rows.items() if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME]
+    if not (job_rows := dict(job_table.get_many(context.writer, named))):
+        return
+    for at, (packed_job, profile) in enumerate(zip(packed_jobs, ready["profile"].tolist(), strict=True)):
+        job_row = job_rows.get(packed_job)
+        has_changed = job_row and rows.number_at(job_row, rows.JOB_PROFILE) != profile
+        if job_row and has_changed and follows_schedule(context, packed_job, job_row):
+            move_waiting(context, job_row, context.executions.get_many([keys.pack_id(ready.ids.item(at))]))
+
+
+def _move(context: ApplyContext, job_row: bytes, execution_key: bytes, execution_row: bytes) -> None:
+    own = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    if (present := profile_for(context, job_row, execution_row)).id == own.id:
+        return
+    context.executions.put(execution_key, rows.changed_execution(execution_row, profile=present.id), same_state=True)
+    if execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING:
+        ready, execution = context.ready_for(execution_row[rows.EXECUTION_SUSPICION]), keys.unpack_id(execution_key)
+        ready.remove(execution, own)
+        ready.add_each({execution: present})

@@ -24,6 +24,7 @@ from raftsched.state.rules.executions import (
     attempts,
     borrowing,
     completions,
+    current_handler,
     healthy_runs,
     retries,
     run_times,
@@ -246,6 +247,8 @@ def lose(
     for after, profiles in ready.items():
         context.ready_for(after).add_each(profiles)
         borrowing.watch(context, sorted(profiles))
+    if written:
+        current_handler.on_ready_again(context, ExecutionBatch.of_rows(written, values))
 
 
 def without_late(

@@ -11,7 +11,7 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions import borrowing, completions
+from raftsched.state.rules.executions import borrowing, completions, current_handler
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.transitions import DEFER, RETRY, is_in
 from raftsched.store import arrays, keys, rows
@@ -59,6 +59,7 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
         context.executions.write(ready)
         make_ready(context, ready)
         borrowing.watch(context, ready.ids.tolist())
+        current_handler.on_ready_again(context, ready)
     if len(ready) < len(pending):
         context.executions.write(ended := pending.where(is_handed_over).changed(status=ExecutionState.CANCELLED))
         completions.ended(context, ended, ExecutionState.CANCELLED)

@@ -36,7 +36,7 @@ OF_SCHEDULE = 0
 
 def needs_decision(context: ApplyContext, profile: Profile, packed_job: bytes) -> bool:
     """Whether `max_runs` or an overlap policy with a limit could affect the job's next occurrence."""
-    if profile.message.max_runs or packed_job in context.tracked or packed_job in context.successors:
+    if _counts_runs(profile) or packed_job in context.tracked or packed_job in context.successors:
         return True
     if profile.tracks_unfinished and profile.overlap == OVERLAP_POLICY_ALLOW and catch_up.batches_any_settings(context):
         return unfinished.count_reaches(context, packed_job, profile.overlap_limit)
@@ -160,7 +160,7 @@ def _start(
             reason = execution_pb2.SKIP_REASON_OVERLAP
             skipped.record(context, timetable, packed_job, reason, first_ms, latest_ms, more + 1)
             return started.job_row, latest_ms
-    if not started.skipped and profile.message.max_runs:
+    if not started.skipped and _counts_runs(profile):
         key = keys.extra(packed_job, keys.EXTRA_RUNS)
         context.writer.put(context.tables.extras, key, keys.pack_id(_runs(context, packed_job) + 1))
     return started.job_row, fire_ms
@@ -215,6 +215,10 @@ def _set_awaiting_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
     job_table.put(context.writer, packed_job, job_row)
     context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + packed_job, b"")
+
+
+def _counts_runs(profile: Profile) -> bool:
+    return bool(profile.message.max_runs) or profile.message.counts_runs
 
 
 def _runs(context: ApplyContext, packed_job: bytes) -> int:

@@ -121,14 +121,21 @@ def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: 
     context.writer.put(context.tables.deadlines, timer_key, position)
 
 
-def cancel_when_leased(context: ApplyContext, packed_job: bytes, newest: bytes = b"") -> None:
+def cancel_when_leased(context: ApplyContext, packed_job: bytes, covered: bytes = b"") -> None:
     """Flags the job so that the Lease command cancels its executions instead of granting them.
 
     This reaches the executions that were too old for the cancel's search. `forget_cancelling` (retention/removal.py)
-    clears the flag. For a named schedule that is not cancelled, it covers the executions up to `newest`.
+    clears the flag. For a named schedule that is not cancelled, `covered` is the key of the newest execution that
+    the flag covers, optionally followed by that of the oldest.
     """
-    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, newest)
+    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, covered)
     context.cancelling.add(packed_job)
+
+
+def flagged_range(context: ApplyContext, packed_job: bytes) -> tuple[bytes, bytes]:
+    """Returns the keys of the newest and the oldest execution that the job's flag covers, or b"" for no bound."""
+    covered = context.writer.get(context.tables.meta, meta_keys.META_CANCELLING + packed_job) or b""
+    return covered[: keys.ID_BYTES], covered[keys.ID_BYTES :]
 
 
 def may_be_flagged(context: ApplyContext, taken: ExecutionBatch) -> bool:
@@ -137,7 +144,7 @@ def may_be_flagged(context: ApplyContext, taken: ExecutionBatch) -> bool:
 
 
 def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
-    """Whether a flagged job is cancelled or deleted. Otherwise it is a paused or removed named schedule."""
+    """Whether a flagged job is cancelled or deleted. Otherwise it is a named schedule whose runs were stopped."""
     job_row = job_table.get(context.writer, packed_job)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
@@ -150,12 +157,16 @@ def may_continue(context: ApplyContext, execution_key: bytes, execution_row: byt
     """
     if is_cancelled(context, packed_job := execution_row[rows.EXECUTION_JOB]):
         return False
-    if execution_key > (
-        context.writer.get(context.tables.meta, meta_keys.META_CANCELLING + packed_job) or execution_key
-    ):
+    newest, oldest = flagged_range(context, packed_job)
+    if not oldest <= execution_key <= (newest or execution_key):
         return True
     if rows.cause_of(execution_row) and not schedule_records.was_removed(context.writer, packed_job):
         return True
+    return is_begun_flow(context, execution_key)
+
+
+def is_begun_flow(context: ApplyContext, execution_key: bytes) -> bool:
+    """Whether the execution has recorded a step, spawned a child, or begun to wait."""
     execution = keys.unpack_id(execution_key)
     return bool(journals.of_execution(context.writer, execution) or families.of_execution(context.writer, execution))
 

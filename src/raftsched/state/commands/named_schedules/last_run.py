@@ -1,0 +1,52 @@
+"""Finds the date of a named schedule's last run. From level 8 on, a past date runs only if it is later than that.
+
+Only scheduled runs count, and of those none that was cancelled before any worker got it. Retention removes executions,
+so each change of the timing stores the date in EXTRA_LAST_RUN_DATE. The job's row describes what has happened since.
+"""
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+
+# The search passes over this many executions that do not count.
+_MAX_EXECUTIONS = 100
+
+
+def date_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) -> int:
+    """Returns the date, or 0 if nothing has run. If the run is gone, returns the latest date that it can have had."""
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(_MAX_EXECUTIONS):
+        if execution_key == keys.NO_EXECUTION:
+            return 0
+        if (execution_row := context.executions.get(execution_key)) is None:
+            break
+        run = rows.ExecutionRow.unpack(execution_row)
+        if not rows.cause_of(execution_row) and (run.token or run.status != ExecutionState.CANCELLED):
+            return run.scheduled_for_ms
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE))
+    if stored is None:
+        # If an earlier level has changed the timing, only the time of that change is known.
+        stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE))
+    return max(int.from_bytes(stored or b""), _last_passed_ms(context, job_row))
+
+
+def remember(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    """Call before the schedule's timing changes."""
+    if context.level >= levels.DATES_IN_ORDER:
+        value = keys.pack_id(date_ms(context, packed_job, job_row))
+        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE), value)
+
+
+def _last_passed_ms(context: ApplyContext, job_row: bytes) -> int:
+    """Returns the last date or tick that the job has passed under its present timing, or 0."""
+    row_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+    if job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED, rows.JOB_AWAITING_TICKS):
+        return row_ms
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        return 0
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    before_ms = row_ms - schedule.every_ms if schedule.every_ms else context.ticks.timetable(schedule).before(row_ms)
+    # A later start has no ticks before it.
+    return before_ms if before_ms and 0 < before_ms <= context.now_ms else 0
