@@ -211,9 +211,9 @@ def _search_path(of_system: str) -> str:
     """Returns the PATH of /etc/environment, which Ubuntu's cron passes on, followed by the defaults that it lacks.
 
     Debian's cron ignores that PATH, so there it may well be unusable alone, like "$PATH:/opt/bin", which is not
-    expanded. Empty entries are dropped, since they would mean the working directory.
+    expanded. Relative and empty entries are dropped, since they would depend on the working directory.
     """
-    return ":".join(dict.fromkeys(filter(None, f"{of_system}:{DEFAULT_PATH}".split(":"))))
+    return ":".join(dict.fromkeys(filter(os.path.isabs, f"{of_system}:{DEFAULT_PATH}".split(":"))))
 
 
 def _start_supervisor(given: IO[bytes], output: "_Output", record: int | None) -> socket.socket:

@@ -81,7 +81,7 @@ async def test_ubuntus_path_reaches_a_command_unchanged(account: Account, tmp_pa
 
 async def test_a_command_gets_the_systems_variables_and_limits(account: Account, tmp_path: Path) -> None:
     (etc := tmp_path / "etc").joinpath("security").mkdir(parents=True)
-    (etc / "environment").write_text("A=system\nB=system\nPATH=/nowhere\nUSER=somebody\n")
+    (etc / "environment").write_text("A=system\nB=system\nPATH=.:$PATH:/nowhere\nUSER=somebody\n")
     # Not even root can have that many files.
     lines = ("- nofile 9999999999", "soft nofile 300", "hard cpu 2", "- priority 19")
     (etc / "security/limits.conf").write_text("".join(f":{account.uid} {line}\n" for line in lines))
