@@ -242,11 +242,11 @@ class _Coalescer(ABC):
         """Sends the requests as one bulk call, with failover.
 
         If that fails, each request that has at least `MAX_WAIT_S` of its timeout left is sent singly by its caller. The
-        others fail with the bulk call's error, and so do all if the node has asked for a pause.
+        others fail with the bulk call's error, and so do all if it was a probe, or if the node has asked for a pause.
         """
-        now_s = asyncio.get_running_loop().time
+        now_s, probe = asyncio.get_running_loop().time, self._probe
         try:
-            with limited(self._probe):
+            with limited(probe):
                 await self.call_bulk(together, min(queued.deadline_s for queued in together) - now_s())
         except RaftschedError as error:
             if error.status_code == code_pb2.UNIMPLEMENTED:
@@ -255,7 +255,8 @@ class _Coalescer(ABC):
                 if queued.is_awaited and error.retryable:
                     # Each caller gets a copy, because each error has its own request_id and traceback.
                     queued.error = copy.copy(error)
-                    queued.is_final = queued.deadline_s - now_s() < MAX_WAIT_S or retry_after_s(error) > 0
+                    is_late = queued.deadline_s - now_s() < MAX_WAIT_S
+                    queued.is_final = is_late or probe is not None or retry_after_s(error) > 0
         finally:
             for queued in together:
                 queued.wake()

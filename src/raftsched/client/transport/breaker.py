@@ -14,7 +14,7 @@ from raftsched.client.transport.failover import Limit, blames_connection, limite
 # A probe ends if its node is silent for this long in a step of the handshakes, so that hung nodes occupy its thread
 # only briefly. It must exceed the longest supported round trip, which is 300 ms.
 _PROBE_SILENCE_S = 0.5
-# The time for the probe's call. A send takes three round trips if a follower has to forward it to the leader.
+# The longest time for the probe's call. A send takes three round trips if a follower has to forward it to the leader.
 _PROBE_S = 2.0
 # Sends that begin this soon after a probe are probes too. A healthy cluster responds within this time, so concurrent
 # sends do not fail after it has recovered.

@@ -127,8 +127,8 @@ class Limit(NamedTuple):
     timeout_s: float
     # Whether a call ends when it has tried each node.
     is_one_round: bool = False
-    # If this is set, a call ends at the first node that is silent for so long in a handshake. A node that does respond
-    # gets all of the timeout, which is too short to be divided among several attempts.
+    # If this is set, a call ends at the first node that is silent for so long in a handshake. The timeout is then too
+    # short to be divided among several attempts, so the first attempt that times out ends the call too.
     silence_s: float | None = None
 
 

@@ -150,7 +150,11 @@ class SocketPool(NodePool):
         if limit is None or limit.silence_s is None:
             return await Connection.open(resolver, tls, timeout_s, self._handshake_silence_s(node))
         silence_s = max(limit.silence_s, self._response_time_s)
-        return await Connection.open(resolver, tls, timeout_s, silence_s, ends_at_silence=True)
+        began_s = blocking.now_s()
+        connection, left_s = await Connection.open(resolver, tls, timeout_s, silence_s, ends_at_silence=True)
+        # A proxy, or a node that has just lost its quorum, completes the handshakes and then holds the call. So the
+        # call gets only the time of the handshakes to reach the node, and two round trips for a follower's commit.
+        return connection, min(left_s, blocking.now_s() - began_s + 2 * silence_s)
 
     def _handshake_silence_s(self, node: Node) -> float:
         others = [other for other in self._nodes if other is not node]

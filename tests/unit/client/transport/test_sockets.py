@@ -208,6 +208,17 @@ async def test_a_node_that_responds_gets_all_of_a_probes_time(send, sends: int, 
         assert len(node.jobs) == sends >= proxy.connections
 
 
+async def test_concurrent_sends_probe_a_node_that_holds_its_calls_only_once(monkeypatch) -> None:
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy:
+        app, note = application(proxy.address)
+        probing(app, monkeypatch, EXPIRING_S)
+        node.script.extend([hang] * 10)
+        errors = await asyncio.gather(*(note.asend() for _ in range(3)), return_exceptions=True)
+        assert [isinstance(error, Unavailable) for error in errors] == [True] * 3
+        await eventually(lambda: proxy.connections)
+        assert proxy.connections == 1
+
+
 async def test_a_probe_ends_at_the_first_silent_node_and_the_next_one_tries_another(send, monkeypatch) -> None:
     async with JobsNode() as node, FaultyProxy(node.address) as first, FaultyProxy(node.address) as second:
         app, note = application(first.address, second.address)
