@@ -162,7 +162,7 @@ type Ensured struct {
 	Outcome EnsureOutcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=raftsched.v1.EnsureOutcome" json:"outcome,omitempty"`
 	// The id of the job or workflow; 0 if a dry run would create it.
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
-	// The first 100 differences from the stored resource.
+	// The first 100 differences from the stored resource. With UNCHANGED, a repeated request has left them unapplied.
 	Differences []*FieldDifference `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`
 	// True if the job, or a step of the workflow, is paused. The request does not resume it.
 	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`

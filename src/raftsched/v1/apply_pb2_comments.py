@@ -21,7 +21,7 @@ COMMENTS = {
     'raftsched.v1.Ensured': 'The effect of a request on one resource.',
     'raftsched.v1.Ensured.name': 'A limit\'s name begins with its scope, as in "queue/mail".',
     'raftsched.v1.Ensured.id': 'The id of the job or workflow; 0 if a dry run would create it.',
-    'raftsched.v1.Ensured.differences': 'The first 100 differences from the stored resource.',
+    'raftsched.v1.Ensured.differences': 'The first 100 differences from the stored resource. With UNCHANGED, a repeated request has left them unapplied.',
     'raftsched.v1.Ensured.paused': 'True if the job, or a step of the workflow, is paused. The request does not resume it.',
     'raftsched.v1.FieldDifference': 'A field whose value differs. The values are for display: long values are truncated, and an unset value is empty.',
     'raftsched.v1.FieldDifference.field': 'A path such as "cron.expression" or "nodes.load.queue".',

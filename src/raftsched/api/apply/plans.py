@@ -70,6 +70,8 @@ class PlanContext:
     # The ids of the jobs that the request prunes, and (below) of those that the plans so far replace.
     pruned: set[int] = field(default_factory=set)
     replaced: set[int] = field(default_factory=set)
+    # The names of the resources that differ from the request, but that an earlier copy of it has applied already.
+    skipped: list[str] = field(default_factory=list)
     # A cache of dead letter counts, by namespace and then by job id.
     _dead_letters: dict[str, Counter[int]] = field(default_factory=dict)
 

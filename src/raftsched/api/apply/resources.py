@@ -24,9 +24,10 @@ from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError
 from raftsched.model.limits import APPLY_MAX_RESOURCES
 from raftsched.state.queries.calendars import count_users, get_calendar
+from raftsched.state.rules.requests.generated_ids import tags_of
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.state.scheduler.limits import DEFAULT_KEY
@@ -94,10 +95,15 @@ class Resource:
     def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
         """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.
 
+        The result keeps its differences, so that the caller learns what was left undone.
+
         The planner may have noted in `ctx.planned` that the resource's job names will refer to new jobs. This removes
         those notes, so that later plans resolve upstream names to the jobs that exist.
         """
+        unapplied = [*plan.result.differences]
         plan.drop()
+        plan.result.differences.extend(unapplied)
+        ctx.skipped.append(self.name[-1])
         nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()
         for job in [self.wanted] if isinstance(self.wanted, job_pb2.Job) else [node.job for node in nodes]:
             ctx.planned.pop(job.name, None)
@@ -124,6 +130,12 @@ def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Re
     ctx.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
     resources = [*named.values(), *_prunes(request, found, ctx)]
     plans = {resource.key: resource.plan(ctx) for resource in sorted(resources, key=lambda one: one.stage)}
+    if ctx.skipped and not tags_of(ctx.request_id) and any(plan.writes for plan in plans.values()):
+        # Half a rollback could prune a job's successor without bringing the job back.
+        raise IdempotencyConflict(
+            f"has already been applied to {ctx.skipped[0]!r}, which has changed since; use a new id to apply it again",
+            field="request_id",
+        )
     if request.dry_run:
         _predict_calendars_in_use(plans.values(), request.namespace, ctx)
     return [(resource, plans[resource.key]) for resource in resources]

@@ -27,7 +27,7 @@ def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Interprete
     printed below the resource.
     """
     for result in results:
-        if result.outcome != EnsureOutcome.UNCHANGED or result.paused:
+        if result.outcome != EnsureOutcome.UNCHANGED or result.paused or result.differences:
             print_result(result, dry_run=dry_run)
             for path, words in read.get((result.kind, result.name), {}).items():
                 click.echo(f"    {_shown(path)} is read as {words}")
@@ -45,6 +45,8 @@ def print_result(result: Ensured, *, dry_run: bool) -> None:
     )
     for one in result.differences:
         click.echo(f"    {_shown(one.field)}: {_shown(one.before)} -> {_shown(one.after)}")
+    if result.differences and result.outcome == EnsureOutcome.UNCHANGED:
+        click.secho("    not applied, because this request id was used before; use a new one", fg="red")
 
 
 def _outcome_text(result: Ensured, dry_run: bool) -> str:

@@ -36,3 +36,18 @@ async def test_a_delayed_duplicate_leaves_a_job_with_its_new_owner(sdk: Client) 
     assert (again.outcome, again.id) == ("UNCHANGED", 1)
     with pytest.raises(IdempotencyConflict):
         await sdk.apply([replace(A, priority=7)], application="shop", request_id="first")
+
+
+async def test_a_repeat_reports_the_differences_that_it_leaves(sdk: Client) -> None:
+    await sdk.apply([A], application="shop", request_id="first")
+    await sdk.apply([replace(A, priority=7)], application="shop")
+    (again,) = await sdk.apply([A], application="shop", request_id="first")
+    assert (again.outcome, [(one.field, one.before) for one in again.differences]) == ("UNCHANGED", [("priority", "7")])
+
+
+async def test_a_rollback_under_an_earlier_id_is_not_applied_in_half(sdk: Client) -> None:
+    await sdk.apply([A], application="shop", prune=True, request_id="first")
+    await sdk.apply([replace(A, name="successor")], application="shop", prune=True, request_id="second")
+    with pytest.raises(IdempotencyConflict, match="'a', which has changed since; use a new id"):
+        await sdk.apply([A], application="shop", prune=True, request_id="first")
+    assert (await sdk.get("successor")).state == "SCHEDULED"
