@@ -8,6 +8,8 @@ from raftsched.state.commands import pause
 from raftsched.state.commands.named_schedules import batch, rerouting, stopping
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store.jobs import schedule_records
+from tests.released.releases import PREVIOUS, SIXTH, Released
+from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.runner import for_schedules
 from tests.sim.simulation import Settings, has_counted, simulate
@@ -22,9 +24,13 @@ def test_schedules_are_changed_while_nodes_crash() -> None:
     assert all(f"'{call}'" in summary for call in CALLS)
 
 
-def test_schedules_of_the_previous_release_go_through_the_upgrade() -> None:
+@pytest.mark.parametrize(("origin", "own_call"), [(SIXTH, "requests below level 7"), (PREVIOUS, "changes of queue")])
+def test_schedules_of_the_previous_releases_go_through_the_upgrade(
+    origin: Released, own_call: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upgrades, "ORIGIN", origin)
     settings = replace(SETTINGS, fault_s=60.0, clients=1, workers=1, upgrade_share=0.01, plan=FaultPlan(()))
-    calls = ("requests below level 7", "earlier requests", "batches", "repeats")
+    calls = (own_call, "earlier requests", "batches", "repeats")
     summary = simulate(1, settings=settings, is_enough=has_counted(*calls)).summary
     assert all(f"'{call}'" in summary for call in calls)
 

@@ -108,7 +108,7 @@ class ScheduleClient(SimClient):
             if change.save.HasField("run_at"):
                 dated[at] = self._rows[at].life, change.save.run_at.ToMilliseconds()
                 if self._knows_edit_rules and former and former.job.run_at != change.save.run_at:
-                    change.saved_by_execution_id = 0
+                    request.changes[-1].saved_by_execution_id = 0
                     replaced.append((former.life, former.job.payload.decode()))
         if not is_earlier or self._rng.random() < 0.5:
             # Like the SDK, it falls back to the earlier request, under the same id.

@@ -151,3 +151,17 @@ def test_an_unknown_author_spares_no_retry(node: Node) -> None:
     save(node, saved_by=2**64 - 1, run_at=date(node.now_ms - 1_000))
     fire_for(node, 1)
     assert [*node.lease(node.open_session()).executions] == [2]
+
+
+@pytest.mark.parametrize(("saved_by", "is_retried"), [(0, False), (1, True), (None, True)])
+def test_a_new_date_during_an_attempt_spares_only_its_authors_retry(
+    node: Node, saved_by: int | None, is_retried: bool
+) -> None:
+    save(node, run_at=date(node.now_ms))
+    fire_for(node, 1)
+    session = node.open_session(ttl_ms=DAY_MS)
+    token = node.lease(session).token
+    save(node, saved_by=saved_by, run_at=date(node.now_ms + DAY_MS))
+    node.fail(token, [1])
+    fire_for(node, 1)
+    assert [*node.lease(session).executions] == [1] * is_retried
