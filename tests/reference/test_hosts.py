@@ -16,11 +16,12 @@ from raftsched.internal.v1.command_pb2 import CloseSession, KeepNotes
 from raftsched.model import alerts as alert_limits
 from raftsched.model import levels
 from raftsched.state.queries.feed import FeedFilter, read_batch
-from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER, ALERT_KIND_STANDARD_ERROR
+from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER, ALERT_KIND_SKIPPED, ALERT_KIND_STANDARD_ERROR
 from raftsched.v1.event_pb2 import EVENT_TYPE_ALERT_RAISED
+from raftsched.v1.execution_pb2 import SKIP_REASON_OVERLAP
 from raftsched.v1.worker_pb2 import Note
 from tests.soak import seeds
-from tests.unit.state.support.alerts import put_rule
+from tests.unit.state.support.alerts import alert_events, put_rule
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
 
 HOUR_MS = 60 * MINUTE_MS
@@ -31,23 +32,34 @@ ALARMING = "dump[{}]: error: no database"
 GUARD, SCRIPT = "test -e flag && backup", "sh backup"
 
 
+# The lines of a text, each with its number among those that are equal.
+Text = set[tuple[str, int]]
+
+
+def text_of(*lines: str) -> Text:
+    return {(line, lines[:at].count(line)) for at, line in enumerate(lines)}
+
+
 @dataclass
 class OpenAlert:
-    text: set[str]
-    sent_ms: int
+    text: Text
     is_minor: bool = False
-    # The times of the repeats for a harmless new line.
-    counted_ms: list[int] = field(default_factory=list)
+    # The time and the text of each message.
+    sent: list[tuple[int, Text]] = field(default_factory=list)
+    # The time of each repeat for a new line, and whether that was alarming.
+    counted: list[tuple[int, bool]] = field(default_factory=list)
 
-    def is_repeated_by(self, text: set[str], now_ms: int) -> bool:
-        new, self.text = text - self.text, text
-        was_minor, self.is_minor = self.is_minor, False
-        if was_minor or ALARMING in new:
+    def is_repeated_by(self, text: Text, now_ms: int) -> bool:
+        new = text.difference(self.text, *(sent for time_ms, sent in self.sent if now_ms - time_ms < 24 * HOUR_MS))
+        self.text, was_minor, self.is_minor = text, self.is_minor, False
+        if was_minor:
             return True
-        if new and sum(now_ms - time_ms < 24 * HOUR_MS for time_ms in self.counted_ms) < 5:
-            self.counted_ms.append(now_ms)
+        is_alarming = any(line == ALARMING for line, _ in new)
+        used = sum(now_ms - time_ms < 24 * HOUR_MS for time_ms, kind in self.counted if kind == is_alarming)
+        if new and used < (24 if is_alarming else 5):
+            self.counted.append((now_ms, is_alarming))
             return True
-        return now_ms - self.sent_ms >= 20 * HOUR_MS
+        return now_ms - self.sent[-1][0] >= 20 * HOUR_MS
 
 
 @dataclass
@@ -74,14 +86,14 @@ class Line:
         if not self.messages or rng.random() < self.fickleness:
             if not self.messages or rng.random() < 0.2:
                 self.status = rng.choice((0, 1, 1, 2))
-            self.output = rng.sample([*HARMLESS, ALARMING], rng.choice((0, 1, 1, 1, 2, 2, 2)))
+            self.output = rng.choices([*HARMLESS, ALARMING], k=rng.choice((0, 1, 1, 1, 2, 2, 2)))
         if self.status:
             is_minor = (self.command, self.status, self.output) == (GUARD, 1, [])
-            self._report(ALERT_KIND_DEAD_LETTER, {self.heading, *self.output}, now_ms, is_minor=is_minor)
+            self._report(ALERT_KIND_DEAD_LETTER, text_of(self.heading, *self.output), now_ms, is_minor=is_minor)
             return
         self.alerts.pop(ALERT_KIND_DEAD_LETTER, None)
         if self.output:
-            self._report(ALERT_KIND_STANDARD_ERROR, {*self.output}, now_ms)
+            self._report(ALERT_KIND_STANDARD_ERROR, text_of(*self.output), now_ms)
         else:
             self.alerts.pop(ALERT_KIND_STANDARD_ERROR, None)
 
@@ -89,12 +101,12 @@ class Line:
     def heading(self) -> str:
         return f"exit status {self.status}, {'output:' if self.output else 'no output'}"
 
-    def _report(self, kind: int, text: set[str], now_ms: int, *, is_minor: bool = False) -> None:
+    def _report(self, kind: int, text: Text, now_ms: int, *, is_minor: bool = False) -> None:
         if kind not in self.alerts:
-            self.alerts[kind] = OpenAlert(text, now_ms, is_minor)
+            self.alerts[kind] = OpenAlert(text, is_minor)
         elif is_minor or not self.alerts[kind].is_repeated_by(text, now_ms):
             return
-        self.alerts[kind].sent_ms = now_ms
+        self.alerts[kind].sent.append((now_ms, text))
         self.messages += 1
 
 
@@ -158,11 +170,43 @@ def test_a_returning_host_runs_one_missed_tick_and_alerts_are_sent_by_the_rule(n
     compare(node, seed)
 
 
-@pytest.mark.parametrize(("limit", "value"), [("REPEATS_PER_DAY", 6), ("REMINDER_MS", 30 * HOUR_MS)])
+@pytest.mark.parametrize(
+    ("limit", "value"), [("REPEATS_PER_DAY", 6), ("SENT_LINES_KEPT", 1), ("REMINDER_MS", 30 * HOUR_MS)]
+)
 def test_other_repeats_are_detected(node: Node, monkeypatch: pytest.MonkeyPatch, limit: str, value: int) -> None:
     monkeypatch.setattr(alert_limits, limit, value)
     with pytest.raises(AssertionError, match="other messages"):
-        compare(node, 0)
+        compare(node, 2)
+
+
+@pytest.mark.parametrize("is_line", [True, False])
+@pytest.mark.parametrize("period_hours", [1, 6])
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_skipped_ticks_are_reported_by_the_rule(node: Node, seed: int, period_hours: int, is_line: bool) -> None:
+    rng, period_ms, labels = random.Random(seed), period_hours * HOUR_MS, {"crontab.source": "root"} if is_line else {}
+    node.do(put_rule(ALERT_KIND_SKIPPED, skip_reasons=[SKIP_REASON_OVERLAP]))
+    node.create(every_ms=period_ms, handler="shell.run", labels=labels)
+    expected: list[str] = []
+    sent_ms, skip_ms, runs = None, 0, 0
+    session = node.open_session(ttl_ms=24 * HOUR_MS)
+    # How many ticks each run skips: the line is slow, hangs, recovers, and is then slow now and then.
+    for skips in [*[1] * 25, 30, *[0] * 11, *rng.choices((0, 1, 2), (10, 1, 1), k=50)]:
+        node.fire()
+        leased, runs = node.lease(session), runs + 1
+        if sent_ms is not None and (not is_line or runs == 10 or node.now_ms - skip_ms >= 20 * HOUR_MS):
+            sent_ms = None
+            expected.append("-1")
+        for _ in range(skips):
+            node.advance(period_ms)
+            node.fire()
+            skip_ms, runs = node.now_ms, 0
+            if sent_ms is None or (is_line and node.now_ms - sent_ms >= 20 * HOUR_MS):
+                sent_ms = node.now_ms
+                expected.append("+1")
+        node.ack(leased.token, leased.executions)
+        node.advance(period_ms)
+        assert alert_events(node) == expected
+    node.check()
 
 
 def test_a_tick_that_gives_way_to_a_stale_run_is_detected(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,7 +27,7 @@ def test_no_error_in_a_success_goes_without_an_alert() -> None:
 
 
 def test_a_missing_repeat_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(repeats, "new_lines", lambda *_: [])
+    monkeypatch.setattr(repeats, "new_lines", lambda *_: {})
     with pytest.raises(Violation, match="was not repeated"):
         simulate(2, settings=SETTINGS)
 

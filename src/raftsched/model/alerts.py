@@ -29,9 +29,15 @@ OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000
 # While this many alerts STANDARD_ERROR are open, no further one is raised.
 WARNINGS_MAX = 5_000
-# How often new lines of text may repeat a command's open alert, and after how long any bad run repeats it. That is
-# under a day, so that each run of a nightly job does, even if it ends earlier than the night before.
+# How often new lines of text may repeat a command's open alert: ordinary lines, and lines that sound like an error.
 REPEATS_PER_DAY = 5
+ALARMING_REPEATS_PER_DAY = 24
+# An open alert remembers so many of the lines that it has sent.
+SENT_LINES_KEPT = 256
+# A crontab line is no longer slow once it has started so many runs since its last skipped tick.
+RUNS_WITHOUT_SKIP = 10
+# After this long, any bad run repeats the alert. That is under a day, so that each run of a nightly job does, even if
+# it ends earlier than the night before.
 REMINDER_MS = 20 * 60 * 60 * 1000
 RESOLVED_KEPT = 10_000
 DELIVERIES_KEPT = 5_000

@@ -10,6 +10,7 @@ because Python 3.11.4 and earlier get that wrong.
 """
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from functools import lru_cache
 
@@ -24,6 +25,8 @@ _FLAGS = re.ASCII | re.VERBOSE
 _HEADING, _CUT_HEADING = ", output:", ", the end of its output:"
 # So many characters before the end of a shortened line are not compared.
 _CUT_MARGIN = 16
+# When two texts are compared, the lines with one pattern are counted up to this number.
+COUNTED_LINES = 5
 
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])?")
 # What programs print after the cause: stack frames, excerpts of the source, hints and summaries.
@@ -147,24 +150,45 @@ def warning_line(warning: str) -> str:
     return lines[worst_line(lines)]
 
 
-def new_lines(text: str, previous_text: str) -> list[str]:
-    """Returns the lines of a command's error or warning whose patterns the previous one lacks.
+def numbered_patterns(text: str) -> dict[tuple[str, int], str]:
+    """Returns the lines of a command's error or warning, by their pattern and their number among the lines with it.
 
-    A worker shortens long output, and the place of the cut moves with the lengths of values. So a line that has lost
-    its beginning is never new, and one that has lost its end is compared only by its beginning.
+    A worker shortens long output, and the place of the cut moves with the lengths of values. So a line that may have
+    lost its beginning is left out.
     """
-    lines, previous = _lines(text), _lines(previous_text)
+    lines = _lines(text)
     if text.partition("\n")[0].endswith(_CUT_HEADING):
         del lines[1:2]
-    if not (changed := [line for line in lines if line not in previous]):
-        return []
-    known = {*map(without_values, previous)}
+    return _numbered(lines)
 
-    def is_known(line: str) -> bool:
+
+def new_lines(text: str, previous_text: str) -> dict[tuple[str, int], str]:
+    """Returns those `numbered_patterns` that the previous text lacks.
+
+    A line that has lost its end is compared only by its beginning.
+    """
+    known = _numbered(_lines(previous_text))
+
+    def begins_known(line: str) -> bool:
         beginning = without_values(line[:-_CUT_MARGIN].rpartition(" ")[0]) if line.endswith("…") else ""
-        return without_values(line) in known or (bool(beginning) and any(one.startswith(beginning) for one in known))
+        return bool(beginning) and any(pattern.startswith(beginning) for pattern, _ in known)
 
-    return [line for line in changed if line and not is_known(line)]
+    return {key: line for key, line in numbered_patterns(text).items() if key not in known and not begins_known(line)}
+
+
+def last_of_each_pattern(lines: Sequence[str], most: int) -> list[str]:
+    """Keeps the last `most` lines with each pattern, in their order."""
+    return [*_numbered(lines[::-1], most).values()][::-1]
+
+
+def _numbered(lines: Sequence[str], most: int = COUNTED_LINES) -> dict[tuple[str, int], str]:
+    counts, numbered = Counter[str](), {}
+    for line in filter(None, lines):
+        pattern = without_values(line[:_READ_LENGTH])
+        counts[pattern] += 1
+        if counts[pattern] <= most:
+            numbered[pattern, counts[pattern]] = line
+    return numbered
 
 
 def _lines(text: str) -> list[str]:

@@ -50,12 +50,14 @@ class Task(NamedTuple):
     """What has failed: a handler or, since all commands share one handler, a command.
 
     `source` says what the name of a command's task comes from. `command` is set only for a one-off command.
+    `variant` tells apart the crontab lines that have the same command, but another user, variables or input.
     """
 
     namespace: str
     name: str
     source: str = ""
     command: str = ""
+    variant: str = ""
 
 
 def main_line(error: str) -> str:
@@ -72,7 +74,7 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
     pattern = without_values(cause_line(error).removeprefix(f"{error_class}: "))[:LINE_MAX_LENGTH]
     # An exit status alone says too little to join commands that share only their program.
     arguments = without_values(task.command.replace("'", "").replace('"', "")) if pattern.endswith("no output") else ""
-    parts = task.namespace, task.source, task.name, arguments, error_class, pattern
+    parts = task.namespace, task.source, task.name, task.variant or arguments, error_class, pattern
     digest = blake2b("\0".join(parts).encode(), digest_size=GROUP_ID_LENGTH // 2)
     return FailureGroup(digest.hexdigest(), error_class, pattern, task.name[:LINE_MAX_LENGTH])
 

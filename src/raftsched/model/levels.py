@@ -211,7 +211,9 @@ ZONED_INTERVALS = 7  # A cron schedule may be `@every` with whole days and a tim
 SHORTER_POINTER_LOG = 7  # Changed pointers that a checkpoint takes in the same command are not written to the log.
 
 REPEATED_ALERTS = 8  # A command's open alert is repeated for a new line of text, and otherwise after 20 hours.
-MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failures, and they are grouped by command.
+SLOW_LINES = 8  # A crontab line's alert about overlaps stays open while the line keeps skipping ticks.
+GROUPS_BY_PAYLOAD = 8  # Crontab lines share a failure group only with the same user, variables and input.
+MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failures.
 COUNTED_COURSES = 8  # An edit of a named schedule keeps its count of runs for `max_runs`.
 DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retries, and runs if it follows the last run.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.

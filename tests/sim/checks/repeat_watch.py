@@ -16,16 +16,19 @@ class _Known:
     # The latest text, without its execution's id.
     text: str
     sent_ms: int
-    # The times of the repeats that count against the allowance.
-    counted_ms: list[int] = field(default_factory=list)
+    # When each text was last sent.
+    texts_ms: dict[str, int]
+    # The time of each repeat that counts against an allowance, and whether its text was alarming.
+    counted: list[tuple[int, bool]] = field(default_factory=list)
 
     def follow(self, alert: Alert, now_ms: int) -> bool:
         """Takes the alert's state after a further run. Returns whether that run must repeat the alert."""
-        is_new, self.text = _text(alert) != self.text, _text(alert)
-        if is_new and "error" in self.text:
-            return True
-        if is_new and sum(0 <= now_ms - time_ms < 24 * _HOUR_MS for time_ms in self.counted_ms) < 5:
-            self.counted_ms.append(now_ms)
+        previous, self.text = self.text, _text(alert)
+        was_sent = self.text in self.texts_ms and 0 <= now_ms - self.texts_ms[self.text] < 24 * _HOUR_MS
+        is_alarming = "error" in self.text
+        used = sum(0 <= now_ms - time_ms < 24 * _HOUR_MS for time_ms, kind in self.counted if kind == is_alarming)
+        if self.text != previous and not was_sent and used < (24 if is_alarming else 5):
+            self.counted.append((now_ms, is_alarming))
             return True
         return not 0 <= now_ms - self.sent_ms < 20 * _HOUR_MS
 
@@ -47,7 +50,8 @@ class RepeatWatch:
         self._repeats: set[tuple[int, int, str]] = set()
 
     def sent(self, machine: Machine, alert: Alert, *, is_repeat: bool) -> None:
-        if alert.handler != SHELL_HANDLER or machine.level < levels.REPEATED_ALERTS:
+        # An alert about skips names no execution.
+        if alert.handler != SHELL_HANDLER or not alert.execution_id or machine.level < levels.REPEATED_ALERTS:
             return
         now_ms, repeat = machine.counters.now_ms, (alert.id, alert.execution_id, alert.error)
         if repeat in self._repeats and not machine.rewind.epoch:
@@ -57,11 +61,11 @@ class RepeatWatch:
             return
         self._executions[alert.id] = alert.execution_id
         if not is_repeat:
-            self._known[alert.id] = _Known(_text(alert), now_ms)
+            self._known[alert.id] = _Known(_text(alert), now_ms, {_text(alert): now_ms})
         elif known := self._known.get(alert.id):
             if not known.follow(alert, now_ms):
                 raise Violation(f"alert {alert.id} was repeated for {alert.error!r}, after {known}")
-            known.sent_ms = now_ms
+            known.sent_ms = known.texts_ms[known.text] = now_ms
 
     def entry_applied(self, machine: Machine) -> None:
         for alert in machine.alerts.warnings.values():

@@ -29,11 +29,14 @@ from raftsched.client.attempt.attempt_output import CONTINUATION_BYTES
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 from raftsched.common import masking, system
 from raftsched.common.system import Account
+from raftsched.model.error_patterns import COUNTED_LINES, last_of_each_pattern
 
 log = logging.getLogger("raftsched.cli.shell_command")
 
 # Errors and logs include only the tail of the output, which usually explains a failure. An error may be at most 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500
+# The error of a longer output is taken from this much of its end, without most of any similar lines.
+_EXCERPTED_BYTES = 16 * 1024
 # How much of a command's output its attempt keeps (rule W56 of docs/worker-protocol.md).
 KEPT_HEAD_BYTES, KEPT_TAIL_BYTES = 256 * 1024, 768 * 1024
 # The time between SIGTERM and SIGKILL when a command must stop.
@@ -105,8 +108,23 @@ class CommandResult:
     @property
     def output_tail(self) -> bytes:
         """The end of the masked output as plain text, short enough for an error or a log line."""
+        return self._plain_output()[-OUTPUT_TAIL_BYTES:]
+
+    def _plain_output(self) -> bytes:
         masked = masking.mask(plain_text(self.kept_output.decode(errors="surrogateescape")))
-        return masked.encode(errors="surrogateescape")[-OUTPUT_TAIL_BYTES:]
+        return masked.encode(errors="surrogateescape")
+
+    def _excerpt(self) -> bytes:
+        """Like `output_tail`, but many similar lines do not push out an earlier error."""
+        output = self._plain_output()
+        if len(output) > OUTPUT_TAIL_BYTES:
+            lines = [*filter(None, output[-_EXCERPTED_BYTES:].decode(errors="surrogateescape").split("\n"))]
+            if len(output) > _EXCERPTED_BYTES or self.output_bytes > len(self.kept_output):
+                # The first line may have lost its beginning.
+                del lines[:1]
+            if len(kept := last_of_each_pattern(lines, COUNTED_LINES)) < len(lines):
+                output = "\n".join(["… (similar lines are left out)", *kept]).encode(errors="surrogateescape")
+        return output[-OUTPUT_TAIL_BYTES:]
 
     def result(self) -> bytes:
         """Returns the output as an execution's result.
@@ -123,7 +141,7 @@ class CommandResult:
     def describe(self) -> str:
         """Returns an error message with the exit status and up to OUTPUT_TAIL_BYTES of output."""
         text = f"killed by {_signal_name(-self.status)}" if self.status < 0 else f"exit status {self.status}"
-        output = self.output_tail.decode(errors="replace").strip()
+        output = self._excerpt().decode(errors="replace").strip()
         if not output:
             return f"{text}, no output"
         cut = "the end of its output" if self.output_bytes > OUTPUT_TAIL_BYTES else "output"

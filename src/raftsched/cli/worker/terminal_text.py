@@ -2,7 +2,7 @@
 
 import re
 
-from raftsched.model.error_patterns import worst_line
+from raftsched.model.error_patterns import last_of_each_pattern, worst_line
 
 # The escape sequences of ECMA-48: control sequences such as colours, operating system commands such as titles and
 # links, and the short ones. The first two may be cut off by the end of the text.
@@ -20,8 +20,13 @@ def plain_text(text: str) -> str:
 
 
 def telling_part(text: str, most_characters: int) -> str:
-    """Shortens plain text to the lines around the last one that sounds like an error, or else to the last lines."""
+    """Shortens plain text to the lines around the last one that sounds like an error, or else to the last lines.
+
+    A text that is too long first loses all but the last of any similar lines, so that they do not push out the others.
+    """
     lines = [line for line in map(str.strip, _CONTROL.sub("", text).split("\n")) if line]
+    if len("\n".join(lines)) > most_characters:
+        lines = last_of_each_pattern(lines, 1)
     first = worst_line(lines)
     part = "\n".join(lines[first:])
     for line in reversed(lines[:first]):

@@ -19,7 +19,7 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
-from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job, has_input
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job, has_input, payload_digest
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.meta import meta_keys
 
@@ -27,16 +27,16 @@ from raftsched.store.meta import meta_keys
 class Grouper:
     """Groups the failures of one view by the rules of its level.
 
-    A group can be replayed as a whole, so it never has two different crontab lines. A line is grouped by its command,
-    on all hosts. In two cases it is grouped by its job instead, under the id of level 6: if it has a standard input,
-    which the command does not show; and for a silent exit at level 7, where nodes of 0.7.0 know no id by command.
+    A group can be replayed as a whole, so it must not have two different crontab lines. A line is grouped by its whole
+    payload, on all hosts. At level 7, ids must be known to nodes of 0.7.0. There a line is grouped by its command, or
+    else by its job, under the id of level 6: if it has a standard input, and for a silent exit.
     """
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._has_tasks = level_of(view) >= levels.FAILURES_BY_TASK
         self._has_lines = level_of(view) >= levels.GROUPS_BY_LINE
-        self._has_silent_lines = level_of(view) >= levels.MINOR_GUARDS
+        self._has_payloads = level_of(view) >= levels.GROUPS_BY_PAYLOAD
 
     def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
         if not self._has_tasks:
@@ -45,7 +45,9 @@ class Grouper:
         if task.source != "line":
             return group_of(task, failure.error_class, failure.error)
         command, job = task.name, rows.number_at(execution_row, rows.EXECUTION_JOB)
-        if has_input(self._view, job) or (is_silent_exit(command, failure.error) and not self._has_silent_lines):
+        if self._has_payloads:
+            task = task._replace(variant=payload_digest(self._view, job))
+        elif has_input(self._view, job) or is_silent_exit(command, failure.error):
             task = self._task(execution, execution_row, has_lines=False)
         return group_of(task, failure.error_class, failure.error)._replace(is_minor=is_minor(command, failure.error))
 

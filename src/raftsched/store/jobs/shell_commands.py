@@ -22,6 +22,11 @@ def has_input(reads: Reads, job: int) -> bool:
     return bool(_INPUT.search(_payload_of(reads, job)))
 
 
+def payload_digest(reads: Reads, job: int) -> str:
+    """Is equal for the shell jobs that have the same command, user, variables and input."""
+    return keys.digest_key([reads.get(reads.tables.payloads, keys.pack_id(job)) or b""]).hex()
+
+
 def _payload_of(reads: Reads, job: int) -> bytes:
     return reads.get_part(reads.tables.payloads, keys.pack_id(job), 0, PAYLOAD_BYTES) or b""
 

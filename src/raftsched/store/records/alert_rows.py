@@ -28,9 +28,11 @@ CHANNELS = b"c"
 HEALTH = b"h"
 # (id u64) -> Alert. The id's top bit is set unless the alert is a cluster alarm, so that alarms sort first.
 OPEN = b"o"
-# (the id of an open alert u64) -> a REPEAT_TIME for each recent repeat that counts against the alert's daily allowance.
-# From level 8 on.
+# (the id of an open alert u64) -> a SENT for each recent repeat that counts against one of the alert's allowances, and
+# for each line that it has sent recently. From level 8 on.
 ALLOWANCE = b"a"
+# (the id of a crontab line's open alert about overlaps u64) -> LAST_SKIP. From level 8 on.
+LAST_SKIPS = b"s"
 # (number u64, in order of resolution) -> Alert
 RESOLVED = b"x"
 # (channel, a zero byte, number u64) -> AlertDelivery
@@ -41,7 +43,12 @@ DELIVERY_QUEUE = b"p"
 # The rate limit on a rule's alerts: the start of the current time window, the alerts raised in it, and the last time
 # that a window reached its maximum.
 WINDOW = struct.Struct(">QIQ")
-REPEAT_TIME = struct.Struct(">Q")
+# The time of a message, and a mark: the allowance that the message has used, or the digest of one of its lines.
+MARK_BYTES = 8
+SENT = struct.Struct(f">Q{MARK_BYTES}s")
+ORDINARY, ALARMING = b"ordinary", b"alarming"
+# The time of the latest skipped tick, and the number of runs that have started since.
+LAST_SKIP = struct.Struct(">QI")
 # WAITING has a hash of the alert's *subject* (what it is about, such as one rule and job), and the times of the last
 # and next delivery attempts (0 before the first).
 SUBJECT_BYTES = 8
@@ -75,6 +82,14 @@ def open_alert(number: int, *, is_alarm: bool) -> bytes:
 
 def allowance(number: int) -> bytes:
     return ALLOWANCE + keys.pack_id(number)
+
+
+def line_mark(numbered_pattern: tuple[str, int]) -> bytes:
+    return keys.digest_key(str(part).encode() for part in numbered_pattern)[:MARK_BYTES]
+
+
+def last_skip(number: int) -> bytes:
+    return LAST_SKIPS + keys.pack_id(number)
 
 
 def deliveries_of(name: str) -> bytes:

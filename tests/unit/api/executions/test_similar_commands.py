@@ -1,6 +1,6 @@
 """A replay of a failure group never runs another crontab line."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from datetime import timedelta
 from pathlib import Path
 
@@ -22,7 +22,7 @@ async def harness(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterat
         yield Harness(client, api.core)
 
 
-async def fail_lines(harness: Harness, error: str, *payloads: dict[str, str]) -> list[int]:
+async def fail_lines(harness: Harness, error: str, *payloads: Mapping[str, object]) -> list[int]:
     settings = {"labels": {"crontab.source": "root"}, "retry": RetryPolicy(max_attempts=1), "every": timedelta(hours=1)}
     jobs = [await harness.create("shell.run", queue="db1", payload=one, **settings) for one in payloads]
     harness.fire_after(hours=1)
@@ -48,6 +48,14 @@ async def test_each_line_has_its_own_group(harness: Harness, error: str, payload
     for group in groups:
         assert (group.example.failure_group, group.is_minor) == (group.id, BACKUP in payloads)
         assert [one.execution.id async for one in client.dead_letters(failure_group=group.id)] == [group.example.id]
+
+
+@pytest.mark.parametrize("harness", [levels.GROUPS_BY_PAYLOAD], indirect=True)
+@pytest.mark.parametrize("error", [SILENT_EXIT, "exit status 2, output:\nno server"])
+async def test_only_lines_with_the_same_user_and_variables_share_a_group(harness: Harness, error: str) -> None:
+    line = {"command": "~/nightly.sh", "user": "backup"}
+    await fail_lines(harness, error, line, line, line | {"user": "billing"}, {**line, "env": {"HOME": "/srv"}})
+    assert sorted(one.count for one in (await harness.client.failures(linearizable=True)).groups) == [1, 1, 2]
 
 
 @pytest.mark.parametrize("namespace", ["default", "*"])

@@ -34,6 +34,14 @@ def test_a_warning_keeps_the_error_or_else_the_end(text: str, part: str) -> None
     assert telling_part(text, 20) == part
 
 
+def test_similar_lines_do_not_push_out_an_earlier_error() -> None:
+    noise = [f"cannot open /srv/{number}: Permission denied" for number in range(200)]
+    output = "\n".join(["gzip: disk full", *noise])
+    assert telling_part(output, 300).split("\n") == ["gzip: disk full", noise[-1]]
+    error = CommandResult(1, output.encode(), len(output)).describe()
+    assert error.split("\n")[1:] == ["… (similar lines are left out)", "gzip: disk full", *noise[-5:]]
+
+
 def test_a_progress_bar_does_not_push_the_cause_out_of_the_error() -> None:
     output = b"\x1b[31mdisk full\x1b[0m\n" + b"".join(b"\r%d of 5000" % done for done in range(2_000))
     assert CommandResult(1, output, len(output)).describe().endswith(":\ndisk full\n1999 of 5000")

@@ -70,6 +70,25 @@ def test_only_a_guard_stays_quiet_after_20_hours(node: Node, command: str, repea
     assert messages(node, *[SILENT_EXIT] * 22) == [1, *[0] * 19, repeats, 0]
 
 
+def test_errors_that_alternate_are_each_sent_once(node: Node) -> None:
+    add_line(node, "curl")
+    errors = [f"{HEADING}curl: (22) The requested URL returned error: {status}" for status in (502, 503)]
+    assert messages(node, *errors * 3) == [1, 1, 0, 0, 0, 0]
+
+
+def test_alarming_lines_have_an_allowance_of_their_own(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alerts, "ALARMING_REPEATS_PER_DAY", 6)
+    add_line(node, "sync")
+    errors = [f"{HEADING}ERROR: could not sync customer {name}" for name in "stuvwxyz"]
+    assert messages(node, *errors, LEFTOVER) == [*[1] * 7, 0, 1]
+
+
+def test_a_second_similar_line_is_new(node: Node) -> None:
+    add_line(node, "dump")
+    old, new = (f'error: database "{name}" does not exist\n' for name in ("old", "ledger"))
+    assert messages(node, *[HEADING + old] * 2, *[HEADING + old + new] * 2) == [1, 0, 1, 0]
+
+
 def test_a_muted_rule_still_repeats_its_open_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(alerts, "OPEN_PER_RULE", 1)
     add_line(node, "test -e a && b")

@@ -66,7 +66,7 @@ def test_an_error_after_chatter_is_sent_once_more(node: Node, error: str) -> Non
 def test_varying_chatter_has_an_allowance_and_hides_no_error(tmp_path: Path, level: int, repeats: int) -> None:
     with closing((node := Node(tmp_path, level=level)).machine):
         session = line(node)
-        for text in ["done, 0 errors", "+ curl --fail", "failed=0"] * 3:
+        for text in ["done, 0 errors", "+ curl --fail", "failed=0", *"uvwxyz"]:
             run_next(node, session, text)
         assert alert_events(node) == ["+1"] * (1 + repeats)
         for _ in range(2):

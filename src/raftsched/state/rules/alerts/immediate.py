@@ -17,7 +17,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
-from raftsched.state.rules.alerts import lifecycle, repeats, standard_error
+from raftsched.state.rules.alerts import lifecycle, repeats, slow_lines, standard_error
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.batch import ExecutionBatch
@@ -104,6 +104,8 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
             if earlier and may_repeat:
                 if batch is not None and earlier.kind in alerts.FAILURE_KINDS and _is_line(job_row):
                     _note_failure(context, earlier, job_row, batch.ids.item(offset), _execution(batch, offset).error)
+                elif _is_about_slow_line(context, earlier, job_row) and _skip_breach(rule, change):
+                    slow_lines.note_skip(context, earlier)
                 continue
             if not _is_minor(context, job, job_row, earlier.error) if earlier else book.is_muted(rule, now_ms):
                 continue
@@ -122,7 +124,7 @@ def _note_failure(context: ApplyContext, alert: Alert, job_row: bytes, execution
     if _is_minor(context, alert.job_id, job_row, error):
         return
     if _is_minor(context, alert.job_id, job_row, alert.error):
-        repeats.repeat(context, alert, execution, error)
+        repeats.note_run(context, alert, execution, error, previous_text="", must_repeat=True)
         return
     # The alert has only the beginning of the previous error. Its execution has all of it, unless it was retried.
     previous = alert.execution_id != execution and ExecutionReader(context.writer).get(keys.pack_id(alert.execution_id))
@@ -134,6 +136,11 @@ def _note_failure(context: ApplyContext, alert: Alert, job_row: bytes, execution
 
 def _is_line(job_row: bytes) -> bool:
     return CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels
+
+
+def _is_about_slow_line(context: ApplyContext, alert: Alert, job_row: bytes) -> bool:
+    is_overlap = alert.skip_reason == execution_pb2.SKIP_REASON_OVERLAP and alert.handler == SHELL_HANDLER
+    return is_overlap and context.level >= levels.SLOW_LINES and _is_line(job_row)
 
 
 def _is_minor(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
@@ -205,6 +212,8 @@ def _resolve_if_cleared(
             lifecycle.resolve(context, alert, ALERT_END_UNWATCHED)
     elif not _may_have_cleared(context, rule, alert, job_row, change, batch, offset):
         return
+    elif change.type == _LEASED and _is_about_slow_line(context, alert, job_row):
+        slow_lines.note_start(context, alert)
     elif context.level >= levels.FAILURE_ALERTS_PER_JOB and alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(batch, offset))
     else:

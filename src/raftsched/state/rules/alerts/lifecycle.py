@@ -92,8 +92,9 @@ def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert
     context.alerts.remove(alert)
     alert.resolve_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     writer.delete(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule))
-    if context.level >= levels.REPEATED_ALERTS and alert.HasField("since_time"):
+    if context.level >= levels.REPEATED_ALERTS and alert.job_id:
         writer.delete(table, alert_rows.allowance(alert.id))
+        writer.delete(table, alert_rows.last_skip(alert.id))
     number = alert_rows.next_number(writer, alert_rows.RESOLVED)
     writer.put(table, alert_rows.RESOLVED + keys.pack_id(number), alert.SerializeToString())
     if number > alerts.RESOLVED_KEPT:
