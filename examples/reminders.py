@@ -70,7 +70,6 @@ def remind(name: str) -> None:
 
 def mirror(db: Session, row: Reminder) -> datetime | None:
     """Stores the row's whole state as its schedule, if the transaction commits. Returns the next run."""
-    db.flush()
     schedule = remind.recurring(row.name, cron=row.cron, time_zone=row.time_zone, run_at=row.date, paused=not row.is_on)
     outbox.add(db, change := schedule.prepare(row.name))
     return change.next_run_time
@@ -83,6 +82,9 @@ def save(engine: sql.Engine, name: str, **fields: object) -> datetime | None:
         for field, value in fields.items():
             setattr(row, field, value)
         db.add(row)
+        # A database may round the date. `reconcile` would then save another date than this call, and send it again.
+        db.flush()
+        db.refresh(row)
         return mirror(db, row)
 
 

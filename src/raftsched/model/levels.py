@@ -216,6 +216,7 @@ GROUPS_BY_PAYLOAD = 8  # Crontab lines share a failure group only with the same 
 MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failures.
 COUNTED_COURSES = 8  # An edit of a named schedule keeps its count of runs for `max_runs`.
 DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retries, and runs if it follows the last run.
+DISCARDS_BEYOND_GAPS = 8  # A removed schedule's dead letters are discarded even if retention has removed its last run.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
 
 

@@ -51,7 +51,7 @@ class _Schedule:
     had_limit: bool = False
     # Whether the single date has fired. Its run may have been cancelled since.
     has_fired: bool = False
-    # The latest date or tick whose run has had an attempt.
+    # The latest date or tick whose run has succeeded, or has failed for good.
     ran_ms: int = 0
     runs: list[_Run] = field(default_factory=list)
     # Every run that has had an attempt, by the values of `Change.author`.
@@ -206,11 +206,12 @@ def _due_times(schedule: _Schedule) -> list[int]:
 
 
 def _attempt(name: str, schedule: _Schedule, run: _Run) -> Attempt:
-    run.attempts, schedule.ran_ms = run.attempts + 1, max(schedule.ran_ms, run.tick_ms)
+    run.attempts += 1
     schedule.authors[run.tick_ms, run.due_ms] = run
     attempt = Attempt(run.due_ms, name, run.reminder.text, schedule.queue, run.attempts)
     if run.attempts > run.reminder.failures or run.attempts == run.release.max_attempts:
         schedule.runs.remove(run)
+        schedule.ran_ms = max(schedule.ran_ms, run.tick_ms)
     run.due_ms += run.release.backoff_ms
     return attempt
 

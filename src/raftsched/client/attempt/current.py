@@ -1,12 +1,33 @@
-"""Holds the context of the running handler, for the modules that `context.py` imports. That module adds its type."""
+"""Knows the running handlers, for the modules that `context.py` imports. That module adds the type of their context."""
 
+from collections.abc import Iterable
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, Protocol
+from weakref import ref
+
+
+class Host(Protocol):
+    """Runs handlers in this process."""
+
+    def running_contexts(self) -> Iterable[Any]: ...
+
 
 running: ContextVar[Any] = ContextVar("raftsched_execution", default=None)
+# Any thread may add to this set or copy it, which a WeakSet does not allow.
+_hosts: set[ref[Host]] = set()
 
 
-def execution_id() -> int:
-    """Returns the id of the execution whose handler is running, or 0 outside of one."""
-    context = running.get()
-    return 0 if context is None else int(context.execution_id)
+def add_host(host: Host) -> None:
+    """Registers a host for as long as it exists."""
+    _hosts.add(ref(host, _hosts.discard))
+
+
+def author_of_save(handler: str) -> int | None:
+    """Returns the id of the execution that is saving one of the handler's schedules, 0 for none, or None if unknown.
+
+    A thread that a handler starts has no context. So while this process runs that handler, any caller may belong to it.
+    """
+    if (context := running.get()) is not None:
+        return int(context.execution_id)
+    hosts = [host for one in _hosts.copy() if (host := one()) is not None]
+    return None if any(one.handler == handler for host in hosts for one in host.running_contexts()) else 0

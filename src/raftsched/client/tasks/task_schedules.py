@@ -145,8 +145,8 @@ class NamedSchedule(Generic[P]):
         job.name, job.payload = self.job_name, payload
         if self._paused is not None:
             change.paused = self._paused
-        if job.HasField("run_at"):
-            change.saved_by_execution_id = current.execution_id()
+        if job.HasField("run_at") and (author := current.author_of_save(change.handler)) is not None:
+            change.saved_by_execution_id = author
         return OutgoingSchedule(self._origin, change, partial(self._spec, payload), self._request_id, self._sender)
 
     def _spec(self, payload: bytes | None = None) -> JobSpec:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
+from raftsched.client.attempt import current
 from raftsched.client.attempt.attempt_output import BATCH_LENGTH
 from raftsched.client.attempt.dedup import ClientCall
 from raftsched.client.attempt.draining import Draining
@@ -242,6 +243,16 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
             pipe.end(replace(outcome, memory_bytes=system.resident_bytes()) if measures_memory else outcome)
 
 
+class _Attempt:
+    """Shows the attempt to the handler's own threads, which lack its context; see `current.author_of_save`."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def running_contexts(self) -> list[Context]:
+        return [self._context]
+
+
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     block = LeaseBlock(
         worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms, is_strict=run.is_strict
@@ -254,6 +265,8 @@ def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
         # Each attempt runs in a copy, so that context variables do not leak into the next attempt.
         variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
+    attempt = _Attempt(context)
+    current.add_host(attempt)
     try:
         if run.join_trace is not None:
             variables.run(run.join_trace)

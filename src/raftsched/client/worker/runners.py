@@ -19,6 +19,7 @@ from contextlib import nullcontext
 from functools import cache, partial
 
 from raftsched.client import tracing
+from raftsched.client.attempt import current
 from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.context import Context, StopReason, log_fields
@@ -155,6 +156,7 @@ class RunnerPool:
         # Cleared when a runner starts, and set when the last runner exits and nothing is waiting.
         self._idle = asyncio.Event()
         self._idle.set()
+        current.add_host(self)
 
     @property
     def unfinished(self) -> int:
@@ -207,8 +209,8 @@ class RunnerPool:
         return self.unfinished - self._concurrency > max(0, _MIN_BACKLOG - results)
 
     def running_contexts(self) -> list[Context]:
-        """Returns the contexts of the running handlers."""
-        return [runner.current for runner in self._runners if runner.current is not None]
+        """Returns the contexts of the running handlers. Any thread may call it."""
+        return [context for runner in self._runners.copy() if (context := runner.current) is not None]
 
     def output_of(self, token: int, execution_id: int) -> AttemptOutput | None:
         """Returns the output of a running or recently ended attempt, if it has any."""

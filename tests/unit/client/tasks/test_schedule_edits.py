@@ -1,6 +1,8 @@
 """An edit of a named schedule repeats no finished run, and ends no chain of dates."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -8,7 +10,17 @@ from zoneinfo import ZoneInfo
 import pytest
 import sqlalchemy as sql
 
-from raftsched.client import Backoff, ExecutionState, InvalidField, RetryPolicy, Snooze, Worker, current_context
+from raftsched.client import (
+    Backoff,
+    ExecutionState,
+    InvalidField,
+    PermanentError,
+    RetryPolicy,
+    Snooze,
+    WaitTimeout,
+    Worker,
+    current_context,
+)
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
@@ -17,15 +29,19 @@ HOUR, DAY = timedelta(hours=1), timedelta(days=1)
 MONDAY = datetime(2030, 3, 18, tzinfo=UTC)
 DAILY: Any = {"cron": "0 8 * * *"}
 
-app = Worker()
+app = Worker(queues=["default", "new"])
 # The saves that handlers have prepared, and left for the test to deliver.
 prepared: list[OutgoingSchedule] = []
+# The queue of each attempt of `flow`.
+queues: list[str] = []
 
 
 @app.task(name="remind", retry=RetryPolicy(max_attempts=2, initial_backoff=30 * HOUR, backoff=Backoff.FIXED))
 def remind(*actions: str) -> None:
     context = current_context()
-    following = remind.recurring("a", run_at=context.scheduled_for + DAY).prepare(*actions)
+    prepare = remind.recurring("a", run_at=context.scheduled_for + DAY).prepare
+    with ThreadPoolExecutor() as pool:
+        following = pool.submit(prepare, *actions).result() if "in a thread" in actions else prepare(*actions)
     if "anonymous" in actions:
         following.change.ClearField("saved_by_execution_id")
     if "saves" in actions:
@@ -42,11 +58,36 @@ def remind(*actions: str) -> None:
             raise Snooze(30 * HOUR)
         if "fails" in actions:
             raise ConnectionError
+        if "gives up" in actions:
+            raise PermanentError("declined")
+
+
+@app.task(name="child")
+def child() -> None: ...
+
+
+@app.task(name="flow")
+def flow(cause: str, moves_itself: bool) -> None:
+    context = current_context()
+    queues.append(context.queue)
+    if moves_itself:
+        move_flow(cause)
+    if cause == "timeout":
+        with suppress(WaitTimeout):
+            context.wait_any("never", timeout=3 * HOUR)
+    else:
+        context.spawn([child.using(delay=3 * HOUR).prepare()])
+        context.wait()
+
+
+def move_flow(cause: str) -> None:
+    flow.using(queue="new").recurring("a", **DAILY).schedule(cause, False)
 
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
     prepared.clear()
+    queues.clear()
     with LocalCluster(app, now=MONDAY, raise_errors=False) as cluster:
         yield cluster
 
@@ -164,10 +205,29 @@ def test_a_date_that_does_not_run_leaves_the_retry_to_the_next_date(cluster: Loc
     assert hours(cluster, 3 * DAY) == [50]
 
 
-@pytest.mark.parametrize("sdk", ["", "anonymous"])
+@pytest.mark.parametrize("sdk", ["", "anonymous", "in a thread"])
 def test_a_chain_keeps_the_retry_of_a_link_and_outlasts_it(cluster: LocalCluster, sdk: str) -> None:
     save_date(1, "saves", "fails", sdk)
     assert hours(cluster, 4 * DAY) == [1, 25, 31, 49, 73]
+
+
+@pytest.mark.parametrize("sdk", ["", "anonymous"])
+def test_a_chain_outlasts_the_replay_of_an_old_link(cluster: LocalCluster, sdk: str) -> None:
+    save_date(1, "saves", "gives up", sdk)
+    assert hours(cluster, 30 * HOUR) == [1, 25]
+    app.client.replay([min(one.id for one in app.client.executions("remind@a"))])
+    assert hours(cluster, 2 * DAY) == [30, 49, 73]
+
+
+@pytest.mark.parametrize("wait", [DAY, 400 * DAY], ids=["with history", "after retention"])
+def test_a_date_that_is_postponed_and_restored_runs_anew(cluster: LocalCluster, wait: timedelta) -> None:
+    save_date(-1)
+    cluster.advance(wait)
+    save_date(1, "fails")
+    assert len(cluster.advance(HOUR)) == 1
+    save_date(100_000)
+    save_date(1)
+    assert len(cluster.advance(2 * DAY)) == 1
 
 
 def test_a_run_that_saves_through_the_outbox_keeps_its_retry(cluster: LocalCluster) -> None:
@@ -224,3 +284,14 @@ def test_a_trigger_is_not_the_last_run(cluster: LocalCluster) -> None:
     assert hours(cluster, HOUR) == [5]
     save_date(2)
     assert hours(cluster, HOUR) == [6]
+
+
+@pytest.mark.parametrize("cause", ["timeout", "child"])
+@pytest.mark.parametrize("moves_itself", [False, True], ids=["while it waits", "while it is leased"])
+def test_a_flow_wakes_in_its_schedules_new_queue(cluster: LocalCluster, cause: str, moves_itself: bool) -> None:
+    flow.recurring("a", **DAILY).schedule(cause, moves_itself)
+    cluster.advance(9 * HOUR)
+    move_flow(cause)
+    cluster.advance(3 * HOUR)
+    assert queues == ["default", "new"]
+    assert [one.state for one in app.client.executions("flow@a")] == [ExecutionState.SUCCEEDED]

@@ -10,9 +10,10 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.commands.named_schedules import rerouting
-from raftsched.state.results import SchedulesChanged
+from raftsched.state.results import Replayed, SchedulesChanged
 from raftsched.state.rules.executions import unfinished
-from tests.unit.state.support.machines import Node
+from raftsched.store import keys
+from tests.unit.state.support.machines import SNOOZED, Node
 from tests.unit.state.support.named_schedules import change_command
 
 MINUTE_MS, DAY_MS = 60_000, 86_400_000
@@ -88,6 +89,22 @@ def test_a_run_follows_its_schedule_although_the_old_queue_has_a_worker(
     assert [*node.lease(node.open_session(), 10, "new").executions] == [1]
 
 
+def test_a_deferred_run_follows_its_schedule(node: Node) -> None:
+    save(node, **MINUTELY)
+    session = node.open_session(ttl_ms=DAY_MS)
+    fire_for(node, 1)
+    node.fail(node.lease(session).token, [1], permanent=True)
+    fire_for(node, 1)
+    token = node.lease(session).token
+    node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(1)))
+    assert node.state_of(3) == SNOOZED
+    save(node, queue="new", **MINUTELY)
+    assert ready(node) == {}
+    node.ack(token, [2])
+    assert ready(node) == {"new": 1}
+    assert [*node.lease(node.open_session(), 10, "new").executions] == [3]
+
+
 def test_a_backlog_beyond_one_search_follows_too(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 3)
     monkeypatch.setattr(rerouting, "SLICE_ROWS", 4)
@@ -142,6 +159,20 @@ def test_a_date_that_level_7_has_run_and_forgotten_does_not_run_again(earlier: N
         save(earlier, run_at=date(time_ms))
         earlier.fire()
         assert ready(earlier) == expected
+
+
+def test_a_removal_discards_a_dead_letter_behind_a_run_that_retention_has_removed(node: Node) -> None:
+    save(node, **MINUTELY)
+    session = node.open_session(ttl_ms=DAY_MS)
+    fire_for(node, 1)
+    node.fail(node.lease(session).token, [1], permanent=True)
+    fire_for(node, 1)
+    node.ack(node.lease(session).token, [2])
+    node.advance(30_000)
+    assert node.reclaim_all(age_ms=1_000)
+    assert len(node.table("dead_letters")) == 1
+    node.do(change_command(node.now_ms, {"name": "a", "remove": True}))
+    assert not node.table("dead_letters")
 
 
 def test_an_unknown_author_spares_no_retry(node: Node) -> None:

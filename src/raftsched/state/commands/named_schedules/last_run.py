@@ -1,7 +1,8 @@
 """Finds the date of a named schedule's last run. From level 8 on, a past date runs only if it is later than that.
 
-Only scheduled runs count, and of those none that was cancelled before any worker got it. Retention removes executions,
-so each change of the timing stores the date in EXTRA_LAST_RUN_DATE. The job's row describes what has happened since.
+Only scheduled runs count, and of those none that was cancelled: if a postponement is undone, the work is still to do.
+Retention removes executions, so each change of the timing stores the date in EXTRA_LAST_RUN_DATE. The job's row
+describes what has happened since.
 """
 
 from raftsched.model import levels
@@ -15,21 +16,25 @@ _MAX_EXECUTIONS = 100
 
 def date_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) -> int:
     """Returns the date, or 0 if nothing has run. If the run is gone, returns the latest date that it can have had."""
-    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    execution_key, cancelled_ms = job_row[rows.JOB_LAST_EXECUTION], set()
     for _ in range(_MAX_EXECUTIONS):
         if execution_key == keys.NO_EXECUTION:
             return 0
         if (execution_row := context.executions.get(execution_key)) is None:
             break
         run = rows.ExecutionRow.unpack(execution_row)
-        if not rows.cause_of(execution_row) and (run.token or run.status != ExecutionState.CANCELLED):
-            return run.scheduled_for_ms
+        if not run.cause:
+            if run.status != ExecutionState.CANCELLED:
+                return run.scheduled_for_ms
+            cancelled_ms.add(run.scheduled_for_ms)
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE))
     if stored is None:
         # If an earlier level has changed the timing, only the time of that change is known.
         stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE))
-    return max(int.from_bytes(stored or b""), _last_passed_ms(context, job_row))
+    passed_ms = _last_passed_ms(context, job_row)
+    is_cancelled_date = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and passed_ms in cancelled_ms
+    return max(int.from_bytes(stored or b""), 0 if is_cancelled_date else passed_ms)
 
 
 def remember(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:

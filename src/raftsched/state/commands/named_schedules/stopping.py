@@ -13,6 +13,7 @@ Each function returns the leased executions, which only their workers can keep f
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancelled_backlog import stop_runs
 from raftsched.state.context import ApplyContext
@@ -45,6 +46,9 @@ def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes)
         # There is nothing to wait for, as is usual, so the job needs no retirement.
         retired.set_flag(context, packed_job, retirement_flags.PRUNED)
         cancellation.cancel_unstarted(context, cancellation.CancellableJob(packed_job, job_row, [], False))
+        if context.level >= levels.DISCARDS_BEYOND_GAPS:
+            # If retention has removed the newest execution, the cancel has replaced its gap row by a link in this row.
+            job_row = job_table.get_existing(context.writer, packed_job)
         stop_runs(context, packed_job, job_row)
         return []
     pruning.prune(context, declared)
@@ -98,9 +102,10 @@ def end_retries(
 def dates_of_authors(
     context: ApplyContext, packed_job: bytes, job_row: bytes, saved_by: int | None, age_ms: int
 ) -> list[int]:
-    """Returns the date of each of the schedule's runs that may have made a save."""
+    """Returns the date of each of the schedule's runs that may have made a save. A replay has its original's."""
     if saved_by is None:
-        runs = [one for one in _scheduled_runs(context, packed_job, job_row) if _is_author(context, one, None, age_ms)]
+        runs, _ = unfinished.in_flight(context, packed_job, job_row)
+        runs = [one for one in runs if _is_author(context, one, None, age_ms)]
     else:
         runs = context.executions.get_many([keys.pack_id(saved_by)]) if saved_by else []
     own = [execution_row for _, execution_row in runs if execution_row[rows.EXECUTION_JOB] == packed_job]
