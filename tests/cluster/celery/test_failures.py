@@ -112,7 +112,7 @@ def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_nod
     # This process uses the short timeout only during the outage, because a busy node may need longer.
     sender = shop.app.connection_for_write().transport.broker._cluster
     sender.send_timeout = DEADLINE_S
-    for name in ("_MIN_PROBE_S", "_MAX_PROBE_S"):
+    for name in ("_PROBE_S", "_PROBE_SILENCE_S"):
         monkeypatch.setattr(breaker, name, DEADLINE_S)
     worker = shop.start_worker()
     running, chained = (
