@@ -101,6 +101,10 @@ class Resource:
         those notes, so that later plans resolve upstream names to the jobs that exist.
         """
         unapplied = [*plan.result.differences]
+        if plan.writes and not unapplied and plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED:
+            # A resource that would be created or pruned has no differing fields.
+            outcome = apply_pb2.EnsureOutcome.Name(plan.result.outcome).removeprefix("ENSURE_OUTCOME_").lower()
+            unapplied.append(apply_pb2.FieldDifference(field="outcome", before="unchanged", after=outcome))
         plan.drop()
         plan.result.differences.extend(unapplied)
         ctx.skipped.append(self.name[-1])

@@ -45,8 +45,6 @@ def print_result(result: Ensured, *, dry_run: bool) -> None:
     )
     for one in result.differences:
         click.echo(f"    {_shown(one.field)}: {_shown(one.before)} -> {_shown(one.after)}")
-    if result.differences and result.outcome == EnsureOutcome.UNCHANGED:
-        click.secho("    not applied, because this request id was used before; use a new one", fg="red")
 
 
 def _outcome_text(result: Ensured, dry_run: bool) -> str:

@@ -45,6 +45,13 @@ async def test_a_repeat_reports_the_differences_that_it_leaves(sdk: Client) -> N
     assert (again.outcome, [(one.field, one.before) for one in again.differences]) == ("UNCHANGED", [("priority", "7")])
 
 
+async def test_a_repeat_reports_a_job_that_it_does_not_bring_back(sdk: Client) -> None:
+    await sdk.apply([A], application="shop", request_id="first")
+    await sdk.apply([], application="shop", prune=True)
+    (again,) = await sdk.apply([A], application="shop", request_id="first")
+    assert (again.outcome, [one.field for one in again.differences]) == ("UNCHANGED", ["outcome"])
+
+
 async def test_a_rollback_under_an_earlier_id_is_not_applied_in_half(sdk: Client) -> None:
     await sdk.apply([A], application="shop", prune=True, request_id="first")
     await sdk.apply([replace(A, name="successor")], application="shop", prune=True, request_id="second")

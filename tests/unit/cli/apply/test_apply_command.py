@@ -31,6 +31,18 @@ def test_the_example_is_applied_changed_and_pruned(cli: CommandLine) -> None:
     ] * 5
 
 
+def test_a_rollback_that_its_request_id_stops_fails(cli: CommandLine) -> None:
+    apply = ("apply", "--namespace", "apply-rollback", "-")
+    file = b"application: shop\njobs: {report: {handler: h, every: 30d}}"
+    for _ in range(2):
+        cli.text(*apply, "--request-id", "good", given=file)
+    cli.text(*apply, given=file.replace(b"30d", b"40d"))
+    result = cli.run(*apply, "--request-id", "good", given=file)
+    assert result.exit_code == 4
+    assert "interval.every: 40d -> 30d" in result.stdout
+    assert "1 change not applied" in result.stderr
+
+
 def test_a_workflow_is_managed_by_its_name(cli: CommandLine) -> None:
     root = f'"handler": "shell.run", "queue": "{SHELL_QUEUE}", "payload": {{"command": "false"}}, "every": "30d"'
     file = f'{{"nodes": [{{"name": "first", "job": {{{root}, "retry": {{"max_attempts": 1}}}}}}]}}'.encode()
