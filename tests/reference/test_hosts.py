@@ -187,20 +187,23 @@ def test_skipped_ticks_are_reported_by_the_rule(node: Node, seed: int, period_ho
     node.do(put_rule(ALERT_KIND_SKIPPED, skip_reasons=[SKIP_REASON_OVERLAP]))
     node.create(every_ms=period_ms, handler="shell.run", labels=labels)
     expected: list[str] = []
-    sent_ms, skip_ms, runs = None, 0, 0
+    sent_ms, skip_ms, runs, repeats_ms = None, 0, 0, list[int]()
     session = node.open_session(ttl_ms=24 * HOUR_MS)
     # How many ticks each run skips: the line is slow, hangs, recovers, and is then slow now and then.
-    for skips in [*[1] * 25, 30, *[0] * 11, *rng.choices((0, 1, 2), (10, 1, 1), k=50)]:
+    for skips in [*[1] * 25, 30, *[0] * 11, *[1, 0] * 9, *rng.choices((0, 1, 2), (10, 1, 1), k=50)]:
         node.fire()
         leased, runs = node.lease(session), runs + 1
         if sent_ms is not None and (not is_line or runs == 10 or node.now_ms - skip_ms >= 20 * HOUR_MS):
-            sent_ms = None
+            sent_ms, repeats_ms = None, []
             expected.append("-1")
         for _ in range(skips):
             node.advance(period_ms)
             node.fire()
+            repeats_ms = [time_ms for time_ms in repeats_ms if node.now_ms - time_ms < 24 * HOUR_MS]
+            if is_new := is_line and sent_ms is not None and runs > 1 and len(repeats_ms) < 5:
+                repeats_ms.append(node.now_ms)
             skip_ms, runs = node.now_ms, 0
-            if sent_ms is None or (is_line and node.now_ms - sent_ms >= 20 * HOUR_MS):
+            if sent_ms is None or is_new or (is_line and node.now_ms - sent_ms >= 20 * HOUR_MS):
                 sent_ms = node.now_ms
                 expected.append("+1")
         node.ack(leased.token, leased.executions)

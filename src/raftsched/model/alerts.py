@@ -25,6 +25,8 @@ RAISED_PER_WINDOW = 100
 OPEN_PER_RULE = 200
 # From this many open alerts on, the summary covers minor failures (failure_groups.py), so they cannot mute a rule.
 OPEN_FOR_MINOR = RAISED_PER_WINDOW // 2
+# The same for the other silent exits of crontab lines, since `grep -q … && work` may be idle too.
+OPEN_FOR_SILENT = OPEN_PER_RULE * 3 // 4
 OPEN_IN_ALL = 20_000
 WINDOW_MS = 60_000
 # While this many alerts STANDARD_ERROR are open, no further one is raised.

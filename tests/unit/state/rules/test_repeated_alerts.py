@@ -108,3 +108,11 @@ def test_an_alert_from_level_7_is_repeated_by_the_first_failure_at_level_8(tmp_p
         assert messages(node, *[error] * 22) == [1, *[0] * 21]
         node.do(command_pb2.SetLevel(level=levels.REPEATED_ALERTS))
         assert messages(node, error, error) == [1, 0]
+
+
+def test_lines_that_exit_in_silence_leave_room_for_a_broken_backup(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alerts, "OPEN_FOR_SILENT", 2)
+    for number in range(4):
+        add_line(node, f"grep -q primary /etc/role && work {number}")
+    # Two lines and the summary are reported first, and the other two lines once they fail with an error.
+    assert messages(node, SILENT_EXIT, SILENT_EXIT, f"{HEADING}tar: no space left") == [3, 0, 4]

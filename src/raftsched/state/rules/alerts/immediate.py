@@ -116,7 +116,9 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
             if earlier and not is_minor:
                 lifecycle.escalate(context, earlier, facts.execution_id, facts.error)
             else:
-                lifecycle.raise_breach(context, rule, job, job_row, facts, is_minor=is_minor)
+                is_silent = is_minor or _is_silent(context, job, job_row, facts.error)
+                most_open = alerts.OPEN_FOR_MINOR if is_minor else alerts.OPEN_FOR_SILENT if is_silent else None
+                lifecycle.raise_breach(context, rule, job, job_row, facts, most_open=most_open)
 
 
 def _note_failure(context: ApplyContext, alert: Alert, job_row: bytes, execution: int, error: str) -> None:
@@ -145,10 +147,16 @@ def _is_about_slow_line(context: ApplyContext, alert: Alert, job_row: bytes) -> 
 
 def _is_minor(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
     """Whether the job is a crontab line, and the error may mean only that it had nothing to do."""
+    if not _is_silent(context, job, job_row, error):
+        return False
+    return context.level < levels.MINOR_GUARDS or failure_groups.is_minor(command_of_job(context.writer, job), error)
+
+
+def _is_silent(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
+    """Whether the job is a crontab line that has exited with 1 in silence."""
     if error != failure_groups.SILENT_EXIT or context.level < levels.GROUPS_BY_LINE or not _is_line(job_row):
         return False
-    is_minor = failure_groups.is_minor if context.level >= levels.MINOR_GUARDS else failure_groups.is_silent_exit
-    return is_minor(command_of_job(context.writer, job), error)
+    return failure_groups.is_silent_exit(command_of_job(context.writer, job), error)
 
 
 def _skip_breach(rule: Rule, change: Change) -> Alert | None:

@@ -22,15 +22,15 @@ def raise_alarm(context: ApplyContext, alert: Alert) -> None:
 
 
 def raise_breach(
-    context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert, *, is_minor: bool = False
+    context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert, *, most_open: int | None = None
 ) -> None:
     """Opens an alert for the job, with the details in `facts`, unless the rule already has an open alert for that job.
 
     The number of alerts that are open or were recently raised is limited (model/alerts.py). At a limit, the rule opens
     one summary alert without a job instead. While that is open and the limit holds, the rule is *muted*: this call does
-    nothing. A minor failure has a lower limit, so that it leaves room for the others.
+    nothing. `most_open` is a lower limit for a failure that may be harmless, so that it leaves room for the others.
     """
-    is_full = context.alerts.is_full(rule, context.now_ms) or (is_minor and len(rule.open) >= alerts.OPEN_FOR_MINOR)
+    is_full = context.alerts.is_full(rule, context.now_ms) or (most_open is not None and len(rule.open) >= most_open)
     if job in rule.open or (is_full and 0 in rule.open):
         return
     alert = Alert()

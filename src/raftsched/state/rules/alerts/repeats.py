@@ -29,7 +29,7 @@ def note_run(
     table, key, now_ms = context.tables.alerts, alert_rows.allowance(alert.id), context.now_ms
     stored = context.writer.get(table, key)
     sent = _with_lines([], previous_text, _sent_ms(alert)) if stored is None else [*SENT.iter_unpack(stored)]
-    sent = [(time_ms, mark) for time_ms, mark in sent if 0 <= now_ms - time_ms < DAY_MS]
+    sent = _of_last_day(sent, now_ms)
     marks = [mark for _, mark in sent]
     new = [line for pattern, line in new_lines(text, previous_text).items() if line_mark(pattern) not in marks]
     is_alarming = any(map(TROUBLE.search, new))
@@ -37,20 +37,34 @@ def note_run(
     if new and not must_repeat and marks.count(allowance) < most:
         sent.append((now_ms, allowance))
         must_repeat = True
-    if must_repeat or is_reminder_due(context, alert):
+    if must_repeat or _is_reminder_due(context, alert):
         sent = _with_lines(sent, text, now_ms)
-        repeat(context, alert, execution, text)
+        _repeat(context, alert, execution, text)
     else:
         lifecycle.set_execution(context, alert, execution, text)
     if (row := b"".join(SENT.pack(*one) for one in sent)) != stored:
         context.writer.put(table, key, row)
 
 
-def is_reminder_due(context: ApplyContext, alert: Alert) -> bool:
+def note_skip(context: ApplyContext, alert: Alert, *, is_new: bool) -> None:
+    """Applies the same rule to a skipped tick, which has no text. A new one uses the ordinary allowance."""
+    table, key, now_ms = context.tables.alerts, alert_rows.allowance(alert.id), context.now_ms
+    sent = _of_last_day([*SENT.iter_unpack(context.writer.get(table, key) or b"")], now_ms)
+    if is_new := is_new and len(sent) < alerts.REPEATS_PER_DAY:
+        context.writer.put(table, key, b"".join(SENT.pack(*one) for one in [*sent, (now_ms, ORDINARY)]))
+    if is_new or _is_reminder_due(context, alert):
+        _repeat(context, alert)
+
+
+def _of_last_day(sent: _Sent, now_ms: int) -> _Sent:
+    return [(time_ms, mark) for time_ms, mark in sent if 0 <= now_ms - time_ms < DAY_MS]
+
+
+def _is_reminder_due(context: ApplyContext, alert: Alert) -> bool:
     return not 0 <= context.now_ms - _sent_ms(alert) < alerts.REMINDER_MS
 
 
-def repeat(context: ApplyContext, alert: Alert, execution: int = 0, text: str = "") -> None:
+def _repeat(context: ApplyContext, alert: Alert, execution: int = 0, text: str = "") -> None:
     alert.since_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     lifecycle.escalate(context, alert, execution, text)
 
