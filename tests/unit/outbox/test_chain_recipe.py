@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -107,6 +108,14 @@ def test_the_periods_of_an_outage_are_charged(shop: Shop) -> None:
     shop.periods_after(1)
     shop.cluster.jump(65 * DAY)
     assert shop.periods_after(5) == PERIODS
+
+
+def test_a_restored_row_continues_its_chain(shop: Shop) -> None:
+    shop.periods_after(35)
+    # The recipe reads the machine's clock, which is not the test cluster's.
+    shop.names["datetime"] = SimpleNamespace(now=lambda _zone: shop.cluster.now)
+    shop.save(FIRST)
+    assert shop.periods_after(30)[2:] == PERIODS
 
 
 def test_a_trigger_continues_a_chain_whose_date_fell_into_a_pause(shop: Shop) -> None:

@@ -295,3 +295,13 @@ def test_a_flow_wakes_in_its_schedules_new_queue(cluster: LocalCluster, cause: s
     cluster.advance(3 * HOUR)
     assert queues == ["default", "new"]
     assert [one.state for one in app.client.executions("flow@a")] == [ExecutionState.SUCCEEDED]
+
+
+def test_a_new_date_that_has_missed_its_deadline_leaves_the_retry_alone(cluster: LocalCluster) -> None:
+    def save(hour: int) -> None:
+        remind.using(start_deadline=HOUR).recurring("a", run_at=MONDAY + hour * HOUR).schedule("fails")
+
+    save(1)
+    assert hours(cluster, 5 * HOUR) == [1]
+    save(2)
+    assert len(hours(cluster, 2 * DAY)) == 1

@@ -204,7 +204,8 @@ def _end_former_date(context: ApplyContext, one: Save) -> list[CancelNeedsWorker
     has_fired = job_row[rows.JOB_STATE] == rows.JOB_FIRED
     leased = stopping.withdraw_unstarted(context, packed_job, job_row) if has_fired else []
     is_date_again = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and wanted.schedule is None
-    if context.level >= levels.DATES_IN_ORDER and is_date_again and job_row[rows.JOB_STATE] in _FINISHED:
+    will_run = not 0 < wanted.profile.message.start_deadline_ms < context.now_ms - wanted.due_ms
+    if context.level >= levels.DATES_IN_ORDER and is_date_again and will_run and job_row[rows.JOB_STATE] in _FINISHED:
         leased += stopping.end_retries(context, packed_job, job_row, wanted.saved_by, wanted.age_ms)
     return [*dict.fromkeys(leased)]
 
