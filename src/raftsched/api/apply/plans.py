@@ -47,7 +47,7 @@ class PlanContext:
     """The inputs for planning one request: a read transaction, the time, the request's options, and the plans so far.
 
     `owner` is "namespace/application", or empty if the request names no application. `take_over` allows the request to
-    claim another application's resources. `request_id` is empty in a dry run.
+    claim another application's resources.
     """
 
     view: View
@@ -90,7 +90,7 @@ class PlanContext:
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":
         owner = f"{request.namespace}/{request.application}" if request.application else ""
-        return cls(view, now_ms, owner, request.take_over, "" if request.dry_run else request.request_id)
+        return cls(view, now_ms, owner, request.take_over, request.request_id)
 
     def find_calendar(self, namespace: str, name: str) -> bytes | None:
         if name in self.calendars:

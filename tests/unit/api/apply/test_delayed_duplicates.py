@@ -55,6 +55,7 @@ async def test_a_repeat_reports_a_job_that_it_does_not_bring_back(sdk: Client) -
 async def test_a_rollback_under_an_earlier_id_is_not_applied_in_half(sdk: Client) -> None:
     await sdk.apply([A], application="shop", prune=True, request_id="first")
     await sdk.apply([replace(A, name="successor")], application="shop", prune=True, request_id="second")
-    with pytest.raises(IdempotencyConflict, match="'a', which has changed since; use a new id"):
-        await sdk.apply([A], application="shop", prune=True, request_id="first")
+    for dry_run in (True, False):
+        with pytest.raises(IdempotencyConflict, match="'a', which has changed since; use a new id"):
+            await sdk.apply([A], application="shop", prune=True, dry_run=dry_run, request_id="first")
     assert (await sdk.get("successor")).state == "SCHEDULED"
