@@ -3,12 +3,12 @@
 import asyncio
 from datetime import UTC, datetime, timedelta
 
-from raftsched.client import BackfillState, Client, Context, Worker
+from raftsched import App, BackfillState, Client, Context
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 END = datetime(2025, 3, 4, tzinfo=UTC)
 
-app = Worker(queues=["statistics"])
+app = App(queues=["statistics"])
 
 
 @app.handler("statistics.daily")

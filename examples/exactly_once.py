@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from raftsched.client import Client, Context, RetryAfter, Worker
+from raftsched import App, Client, Context, RetryAfter
 
 SCHEMA = """
     CREATE TABLE done (key TEXT PRIMARY KEY);
@@ -17,7 +17,7 @@ SCHEMA = """
     INSERT INTO account VALUES (0);
 """
 
-app = Worker(queues=["payments"])
+app = App(queues=["payments"])
 
 
 @app.handler("payments.book")

@@ -3,9 +3,9 @@
 import asyncio
 from datetime import timedelta
 
-from raftsched.client import Client, Context, Worker
+from raftsched import App, Client, Context
 
-app = Worker(queues=["greetings"])
+app = App(queues=["greetings"])
 
 
 @app.handler("greet")

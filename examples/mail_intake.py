@@ -5,9 +5,9 @@ The worker runs one job at a time. That is enough, because a parent frees its sl
 
 import asyncio
 
-from raftsched.client import PermanentError, Worker, current_context
+from raftsched import App, PermanentError, current_context
 
-app = Worker(queues=["intake"], concurrency=1)
+app = App(queues=["intake"], concurrency=1)
 
 MAILBOX = {1: ["invoice.pdf", "contract.pdf", "receipt.pdf"], 2: ["receipt.pdf", "setup.exe"], 3: []}
 PAGES = {"invoice.pdf": 2, "contract.pdf": 11, "receipt.pdf": 1}

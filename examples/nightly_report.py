@@ -4,7 +4,7 @@ import asyncio
 from datetime import date, datetime
 from zoneinfo import ZoneInfo
 
-from raftsched.client import Calendar, Client, Context, JobSpec, Worker
+from raftsched import App, Calendar, Client, Context, JobSpec
 
 BERLIN = ZoneInfo("Europe/Berlin")
 HOLIDAYS = Calendar("shop-holidays", dates=[date(2040, 12, 25), date(2040, 12, 26)])
@@ -17,7 +17,7 @@ REPORT = JobSpec(
     queue="sales",
 )
 
-app = Worker(queues=["sales"])
+app = App(queues=["sales"])
 
 
 @app.handler("reports.sales")

@@ -12,10 +12,10 @@ from tempfile import TemporaryDirectory
 import sqlalchemy as sql
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
-from raftsched.client import InvalidField, Worker, current_context
+from raftsched import App, InvalidField, current_context
 from raftsched.outbox.sqlalchemy import Outbox
 
-app = Worker(queues=["reminders"])
+app = App(queues=["reminders"])
 mailbox: queue.Queue[str] = queue.Queue()
 
 

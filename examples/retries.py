@@ -3,9 +3,9 @@
 import asyncio
 from datetime import timedelta
 
-from raftsched.client import Client, Context, JobFailed, RetryPolicy, Worker
+from raftsched import App, Client, Context, JobFailed, RetryPolicy
 
-app = Worker(queues=["outgoing-mail"])
+app = App(queues=["outgoing-mail"])
 mail_server_is_up = asyncio.Event()
 
 

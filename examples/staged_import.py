@@ -7,9 +7,9 @@ import asyncio
 import uuid
 from collections.abc import AsyncIterator
 
-from raftsched.client import Client, Worker, current_context
+from raftsched import App, Client, current_context
 
-app = Worker(queues=["imports"])
+app = App(queues=["imports"])
 
 # The number of objects of each kind at the source. A comment needs its issue, and an issue needs its labels.
 STAGES = {"labels": 20, "issues": 180, "comments": 400}

@@ -11,9 +11,9 @@ from http.client import HTTPConnection
 from wsgiref.simple_server import make_server
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from raftsched.client import Context, JobFailed, JobNotFound, SyncClient, WaitTimeout, Worker
+from raftsched import App, Context, JobFailed, JobNotFound, SyncClient, WaitTimeout
 
-app = Worker(queues=["exports"])
+app = App(queues=["exports"])
 # All requests of a process share one client.
 client = SyncClient()
 

@@ -3,11 +3,11 @@
 import asyncio
 import json
 
-from raftsched.client import Client, Context, JobSpec, Node, Worker
+from raftsched import App, Client, Context, JobSpec, Node
 
 ORDERS = {"north": [120, 80], "south": [45, 30, 25]}
 
-app = Worker(queues=["orders"])
+app = App(queues=["orders"])
 
 
 @app.handler("orders.fetch")

@@ -1,8 +1,8 @@
 """Adds two numbers. Start `raftsched worker arithmetic:app`, and call `add.send(4, 4).result()` in Python."""
 
-from raftsched.client import Worker
+from raftsched import App
 
-app = Worker()
+app = App()
 
 
 @app.task

@@ -4,9 +4,9 @@ import random
 import sys
 import time
 
-from raftsched.client import Worker
+from raftsched import App
 
-app = Worker()
+app = App()
 
 
 @app.task

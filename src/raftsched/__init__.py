@@ -1,4 +1,4 @@
-"""raftsched, a job scheduler replicated by Raft. The SDK's classes are exported here: `from raftsched import Client`.
+"""raftsched, a job scheduler replicated by Raft. The SDK's names are exported here: `from raftsched import App`.
 
 The SDK is loaded on first use, so that importing another part of the package does not import gRPC.
 
@@ -8,6 +8,7 @@ plugin.
 
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from raftsched.common.moved import MOVED, MovedModules
@@ -26,7 +27,9 @@ else:
         if f"{__name__}.{name}" in MOVED:
             return import_module(f"{__name__}.{name}")
         # `from raftsched import model` calls this function before it imports the submodule, and must not load the SDK.
-        # The SDK's classes are capitalized and submodules are not, so only a capitalized name loads it.
-        if name[:1].isupper() and name in (sdk := import_module("raftsched.client")).__all__:
+        may_be_exported = name[:1].isupper() or (
+            name.isidentifier() and name[0] != "_" and not find_spec(f"{__name__}.{name}")
+        )
+        if may_be_exported and name in (sdk := import_module("raftsched.client")).__all__:
             return getattr(sdk, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,6 +1,6 @@
 """The Python SDK of raftsched. An application defines tasks, sends them as jobs, and runs them in workers.
 
-    app = Worker()
+    app = App()
 
     @app.task
     def welcome(name: str) -> str:
@@ -9,7 +9,7 @@
     sent = welcome.send("Ada")  # or: await welcome.asend("Ada")
     print(sent.result())
 
-`raftsched worker MODULE:app` runs the tasks. Start reading at `Worker`, `Task`, `Sent` and `Context`; docs/reference.md
+`raftsched worker MODULE:app` runs the tasks. Start reading at `App`, `Task`, `Sent` and `Context`; docs/reference.md
 lists the dozen names that most applications need. A method blocks, and its twin with the prefix `a` is awaited.
 
 The asyncio `Client` and the blocking `SyncClient` manage jobs and the cluster, and create jobs for any handler.
@@ -77,7 +77,7 @@ _EXPORTS = {
     "types.journals": "JournalEntry JournalEntryType JournalOutcome",
     "types.key_values": "KeyValue KeyWrite SetStatus",
     "types.outputs": "OutputPart",
-    "types.policies": "IfRunning IfWaiting",
+    "types.policies": "IfRunning IfWaiting LONG_RETRY",
     "types.progress": "Progress",
     "types.queues": "Queue QueueHistoryStep QueueOutlook QueueRates",
     "types.runs": "Run RunOutcome",
@@ -91,6 +91,7 @@ _EXPORTS = {
     ),
     "types.workflow_values": "NodeRun RunState WorkflowInfo WorkflowRun WorkflowState",
     "worker.app": "Worker WorkerStats",
+    "worker.application": "App",
 }
 _MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names.split()}
 
@@ -247,7 +248,7 @@ if TYPE_CHECKING:
     from raftsched.client.types.journals import JournalEntry, JournalEntryType, JournalOutcome
     from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
     from raftsched.client.types.outputs import OutputPart
-    from raftsched.client.types.policies import IfRunning, IfWaiting
+    from raftsched.client.types.policies import LONG_RETRY, IfRunning, IfWaiting
     from raftsched.client.types.progress import Progress
     from raftsched.client.types.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
     from raftsched.client.types.runs import Run, RunOutcome
@@ -290,6 +291,7 @@ if TYPE_CHECKING:
     )
     from raftsched.client.types.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
     from raftsched.client.worker.app import Worker, WorkerStats
+    from raftsched.client.worker.application import App
 else:
 
     def __getattr__(name: str) -> object:
@@ -306,6 +308,7 @@ else:
 
 
 __all__ = [
+    "LONG_RETRY",
     "NO_TLS",
     "AccessMode",
     "AffectedSchedule",
@@ -317,6 +320,7 @@ __all__ = [
     "AlertEnd",
     "AlertKind",
     "AlertRule",
+    "App",
     "Attempt",
     "AttemptOutcome",
     "AuditChange",

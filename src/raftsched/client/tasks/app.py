@@ -80,7 +80,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool = False,
+        strict: bool | None = None,
         **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
@@ -92,12 +92,12 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool = False,
+        strict: bool | None = None,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.
 
-            @app.task(retry=RetryPolicy(max_attempts=10), run_timeout=30)
+            @app.task(run_timeout=30)
             def welcome(user: Signup) -> Receipt: ...
 
             welcome.send(Signup(...))
@@ -112,7 +112,8 @@ class TaskApp(Origin):
             keep_success_output: Stores the output of successful attempts too; see `handler`.
             strict: Fails a run that leaves its journal or ignores a failed child; see `handler`.
             settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
-                takes a function with the task's parameters, which returns the job key of each send.
+                takes a function with the task's parameters, which returns the job key of each send. Without `retry`, or
+                with None, the task has its application's default; see `App`.
         """
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
@@ -213,7 +214,7 @@ class TaskApp(Origin):
         return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
 
     def _add_task(
-        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool
+        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool | None
     ) -> None:
         """Registers the task's handler."""
         raise NotImplementedError

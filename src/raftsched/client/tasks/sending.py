@@ -19,6 +19,7 @@ from raftsched.client.messages.convert_schedules import lacks_time_zone
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.messages.task_payloads import attach_rules, rules_of
 from raftsched.client.tasks.connection import Connected
+from raftsched.client.tasks.default_retry import DefaultRetry
 from raftsched.client.transport import request_ids
 from raftsched.client.transport.delays import create_on_any_release, stored_job
 from raftsched.client.transport.repeats import first_id_of_repeat
@@ -134,6 +135,9 @@ class Origin(Connected):
     sender: Sender = DirectSender()
     # The time zone of a `cron` that names none, which a framework integration may set. Empty means UTC.
     _time_zone = ""
+    # The policies of tasks without one. Tasks look them up at each use, because a framework integration may set them
+    # after tasks have been defined.
+    _default_retry = DefaultRetry()
 
     def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
         if schedule is None or not lacks_time_zone(schedule):

@@ -4,7 +4,7 @@ import copy
 import functools
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
@@ -18,6 +18,7 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
+from raftsched.client.tasks.default_retry import needs_quick_retries, ticks_often
 from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import (
@@ -28,6 +29,7 @@ from raftsched.client.tasks.settings import (
 )
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
 from raftsched.client.tasks.task_schedules import TaskDefaults, TaskSchedules, Templates
+from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.types.progress import Progress
 from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import job_pb2
@@ -56,11 +58,21 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         self._own_settings: tuple[str, ...] = ()
         self._request_id: str | None = None
         self._sender: Sender | None = None
-        # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
-        self.schedule = _schedule(body, settings)
-        self._templates = Templates(TaskDefaults(self.name, settings), settings, ())
+        self._schedule = _schedule(body, settings)
+        self._ticks_often = ticks_often(self._schedule)
+        # Whether the sends of this copy of the task get the application's quick retry policy, if they have no other.
+        self._is_quick = self._ticks_often or needs_quick_retries(settings)
+        default_retry = functools.partial(_default_retry, origin, is_quick=self._is_quick)
+        self._templates = Templates(TaskDefaults(self.name, settings, default_retry), settings, ())
         known_tasks[self.name] = body
         _defined[self.name] = self
+
+    @property
+    def schedule(self) -> JobSpec | None:
+        """The spec of the task's recurring job, which has the task's name; None without `cron` or `every`."""
+        if self._schedule is None or self._schedule.retry is not None:
+            return self._schedule
+        return replace(self._schedule, retry=self._templates.defaults.default_retry())
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -101,6 +113,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             bound.apply_defaults()
             settings = settings | {"key": derive(*bound.args, **bound.kwargs)}
             require(settings["key"], str, "key")
+        if settings.get("retry") is None and (retry := _default_retry(self._origin, is_quick=self._is_quick)):
+            settings = settings | {"retry": retry}
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)
 
@@ -140,6 +154,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             for name in KeySettings.__optional_keys__ - given.keys():
                 other._settings.pop(name, None)
         convert.job_message(JobSpec(self.name, **_without_key_function(_with_upstream_ids(other._settings))), "")
+        other._is_quick = self._ticks_often or needs_quick_retries(other._settings)
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())
@@ -354,6 +369,10 @@ def handle_from(job_id: int | None, task_name: str, is_new: bool) -> Sent[Any]:
     outgoing = Outgoing((), "", task._origin)
     outgoing.job_ids, outgoing.merged = None if job_id is None else [job_id], set() if is_new else {0}
     return Sent(task, outgoing, 0)
+
+
+def _default_retry(origin: Origin, *, is_quick: bool) -> RetryPolicy | None:
+    return origin._default_retry.quick if is_quick else origin._default_retry.usual
 
 
 def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:

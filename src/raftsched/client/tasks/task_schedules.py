@@ -20,7 +20,7 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import NamedScheduleSettings, SharedSettings, require_known
-from raftsched.client.types.values import Job, JobSpec
+from raftsched.client.types.values import Job, JobSpec, RetryPolicy
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
@@ -39,13 +39,21 @@ _JOB_NAME_MAX_LENGTH, _PAGE_SIZE_MAX = 200, 1_000
 class TaskDefaults:
     """The settings that a task gives to its named schedules. All copies of the task share it."""
 
-    def __init__(self, handler: str, settings: Mapping[str, Any]) -> None:
+    def __init__(
+        self, handler: str, settings: Mapping[str, Any], default_retry: Callable[[], RetryPolicy | None] = lambda: None
+    ) -> None:
         self._handler, self._settings = handler, _shared(settings)
+        # Returns the policy that the application gives to this task.
+        self.default_retry = default_retry
         self.encoder = convert.JobEncoder("")
+
+    def with_retry(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the settings with the task's default retry policy, if they have none."""
+        return {**settings, "retry": self.default_retry()} if settings.get("retry") is None else {**settings}
 
     @cached_property
     def message(self) -> job_pb2.TaskSettings:
-        settings = {**self._settings, "labels": {}}
+        settings = {**self.with_retry(self._settings), "labels": {}}
         job = convert.job_message(JobSpec(self._handler, **settings), "", needs_schedule=False)
         # Labels are hashed apart, because protobuf serializes a map in an order that differs between processes.
         labels = self._settings.get("labels") or {}
@@ -150,7 +158,7 @@ class NamedSchedule(Generic[P]):
         return OutgoingSchedule(self._origin, change, partial(self._spec, payload), self._request_id, self._sender)
 
     def _spec(self, payload: bytes | None = None) -> JobSpec:
-        settings = {**self._templates.settings, **self._timing}
+        settings = {**self._templates.defaults.with_retry(self._templates.settings), **self._timing}
         spec = JobSpec(
             self._body.name, name=self.job_name, payload=payload, content_type="application/json", **settings
         )

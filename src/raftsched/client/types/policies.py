@@ -48,6 +48,9 @@ class Retention:
 class RetryPolicy:
     """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
 
+    The defaults give three attempts within three seconds. To change one field of an `App`'s longer policy, derive yours
+    from it: `dataclasses.replace(LONG_RETRY, max_attempts=20)`.
+
     A 0 for `max_attempts` or `multiplier` selects the default, and issues an InputWarning.
 
     Args:
@@ -102,5 +105,10 @@ def _read_seconds(policy: object, *fields: str) -> None:
             with suppress(InvalidField):
                 object.__setattr__(policy, field, as_duration(value, field))
 
+
+# The policy that an `App` gives to its tasks: ten attempts over about 45 minutes. The pauses are 2 s, 8 s, 32 s, about
+# 2 and 9 minutes, and then 10 minutes, each shortened at random by up to a quarter. Derive other policies from it with
+# `dataclasses.replace`.
+LONG_RETRY = RetryPolicy(max_attempts=10, initial_backoff=2, multiplier=4, max_backoff=600, jitter=0.25)
 
 keep_released_path(__name__)

@@ -22,11 +22,13 @@ from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.default_retry import DefaultRetry
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.types.ensured import Ensured
+from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
@@ -93,6 +95,8 @@ class Worker(TaskApp):
 
         if __name__ == "__main__":
             app.run()
+
+    A new application should use the subclass `App`, which has safer defaults for retries and flows.
 
     The attributes of the same names as the arguments may be changed until the worker starts serving. Afterwards, use
     `reconfigure`. An invalid setting raises InvalidField, from the constructor or from `serve`.
@@ -234,7 +238,7 @@ class Worker(TaskApp):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
@@ -255,8 +259,9 @@ class Worker(TaskApp):
         The end of what a failed attempt logged and printed is stored. `keep_success_output=True` stores it for a
         successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
 
-        Use `strict=True` for a handler with steps, spawns or waits. A run that leaves the path of the earlier runs then
-        fails with JournalMismatch, and a wait raises ChildFailed for a failed child. Otherwise both cause a warning.
+        `strict` matters to a handler with steps, spawns or waits. A strict run that leaves the path of the earlier runs
+        fails with JournalMismatch, and its wait raises ChildFailed for a failed child. Otherwise both cause a warning.
+        The default is True in an `App`, and False in a `Worker`.
 
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
 
@@ -276,10 +281,10 @@ class Worker(TaskApp):
         return register
 
     @overload
-    def fallback(self, function: F, *, strict: bool = False) -> F: ...
+    def fallback(self, function: F, *, strict: bool | None = None) -> F: ...
     @overload
-    def fallback(self, *, strict: bool = False) -> Callable[[F], F]: ...
-    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool = False) -> Any:
+    def fallback(self, *, strict: bool | None = None) -> Callable[[F], F]: ...
+    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = None) -> Any:
         """Registers the decorated function for every handler name that has no handler of its own.
 
         `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises
@@ -502,8 +507,13 @@ class Worker(TaskApp):
         if self._link is not None:
             self._link.reconfigure(self.queues, self.concurrency)
 
+    def _take_app_defaults(self, retry: RetryPolicy | None) -> None:
+        """Gives this worker the defaults of `App`, also for the tasks that it has already. Raises InvalidField."""
+        self._default_retry = DefaultRetry.of(retry)
+        self._handlers.make_strict_by_default()
+
     def _add_task(
-        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool
+        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool | None
     ) -> None:
         self._handlers.add_task(
             body, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict

@@ -45,7 +45,8 @@ class Handler:
     process_hooks: tuple[Hook, ...] = ()
     # Whether the output of a successful attempt is stored too.
     keep_success_output: bool = False
-    is_strict: bool = False
+    # None only inside the registry, for a handler that has the application's default.
+    is_strict: bool | None = False
 
 
 class HandlerRegistry:
@@ -63,6 +64,7 @@ class HandlerRegistry:
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
         self._fallback: Handler | None = None
+        self._is_strict_by_default = False
         self._middleware: list[Middleware] = []
         self._process_hooks: tuple[Hook, ...] = ()
         # A cache of the handlers wrapped in their middleware, by name. Invariant: each entry reflects the current
@@ -117,7 +119,7 @@ class HandlerRegistry:
         process: bool,
         inline: bool,
         keep_success_output: bool = False,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         """Registers a handler. Raises InvalidField for a bad name, or a function that cannot run in the chosen mode."""
         self.check_name(name)
@@ -131,7 +133,7 @@ class HandlerRegistry:
         )
 
     def add_task(
-        self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False, strict: bool = False
+        self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False, strict: bool | None = None
     ) -> None:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
@@ -143,6 +145,10 @@ class HandlerRegistry:
             keep_success_output=keep_success_output,
             is_strict=strict,
         )
+
+    def make_strict_by_default(self) -> None:
+        self._is_strict_by_default = True
+        self._wrapped.clear()
 
     def add_middleware(self, middleware: Middleware) -> None:
         """Adds middleware as the innermost layer around every handler. Raises InvalidField if it has the wrong form."""
@@ -174,7 +180,7 @@ class HandlerRegistry:
             names = ", ".join(self.process_names)
             raise InvalidField(f"handlers with process=True ({names}) {system.NEEDS_POSIX}", field="process")
 
-    def set_fallback(self, function: Callable[..., Any], *, strict: bool = False) -> None:
+    def set_fallback(self, function: Callable[..., Any], *, strict: bool | None = None) -> None:
         """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""
         if self._fallback is not None:
             raise InvalidField("this worker has a fallback already", field="function")
@@ -194,7 +200,10 @@ class HandlerRegistry:
             return self._missing(name)
         if bare.name not in self._wrapped:
             function = wrap_in_middleware(bare.function, self._middleware, is_async=bare.mode is Mode.ASYNC)
-            self._wrapped[bare.name] = replace(bare, function=function, process_hooks=self._process_hooks)
+            is_strict = self._is_strict_by_default if bare.is_strict is None else bare.is_strict
+            self._wrapped[bare.name] = replace(
+                bare, function=function, process_hooks=self._process_hooks, is_strict=is_strict
+            )
         return self._wrapped[bare.name]
 
     def _missing(self, name: str) -> Handler:
