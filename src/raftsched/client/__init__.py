@@ -29,6 +29,7 @@ _EXPORTS = {
     "attempt.children": "Children FailedChildren",
     "attempt.dedup": "Dedup KeyBusy",
     "attempt.draining": "Draining",
+    "attempt.retrying_steps": "RetryingSteps",
     "context": "Context ExecutionStopped StopReason current_context",
     "errors": (
         "BackfillNotFound BulkActionNotFound CalendarInUse CalendarNotFound CannotCallHere ChannelInUse "
@@ -100,6 +101,7 @@ if TYPE_CHECKING:
     from raftsched.client.attempt.children import Children, FailedChildren
     from raftsched.client.attempt.dedup import Dedup, KeyBusy
     from raftsched.client.attempt.draining import Draining
+    from raftsched.client.attempt.retrying_steps import RetryingSteps
     from raftsched.client.context import Context, ExecutionStopped, StopReason, current_context
     from raftsched.client.errors import (
         BackfillNotFound,
@@ -503,6 +505,7 @@ __all__ = [
     "Retention",
     "RetryAfter",
     "RetryPolicy",
+    "RetryingSteps",
     "Role",
     "Run",
     "RunOutcome",

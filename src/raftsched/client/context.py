@@ -16,14 +16,16 @@ from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.attempt.notes import Notes
+from raftsched.client.attempt.retrying_steps import RetryingSteps
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
-from raftsched.client.flows.run import Run
+from raftsched.client.flows.run import Run, checking
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.outcomes import Suspended
 from raftsched.client.tracing import trace_headers
+from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.types.progress import Progress, progress_report, progress_value
 from raftsched.client.types.values import JobSpec, Upstream, UpstreamState
 from raftsched.v1 import worker_pb2
@@ -324,6 +326,28 @@ class Context:
         """The awaitable form of `wait_any`."""
         return await self._family().wait_any(self._calls, timeout, signals)
 
+    def sleep(self, duration: timedelta | float) -> None:
+        """Pauses the execution for a timedelta or a number of seconds, of up to a year. It holds no slot meanwhile.
+
+        A sleep is a wait, so **the code before it runs again**; see `wait`. Its end is fixed by the first run that
+        reaches it. A duration of zero or less returns at once. Raises InvalidField.
+        """
+        calls = BlockingCalls(self._calls)
+        calls.wait(self._family().sleep(calls, duration))
+
+    async def asleep(self, duration: timedelta | float) -> None:
+        """The awaitable form of `sleep`."""
+        await self._family().sleep(self._calls, duration)
+
+    def sleep_until(self, time: datetime) -> None:
+        """Works like `sleep`, until a time with a time zone. A time that has passed returns at once."""
+        calls = BlockingCalls(self._calls)
+        calls.wait(self._family().sleep_until(calls, time))
+
+    async def asleep_until(self, time: datetime) -> None:
+        """The awaitable form of `sleep_until`."""
+        await self._family().sleep_until(self._calls, time)
+
     def patched(self, name: str) -> bool:
         """Says whether this execution takes the new branch of a change to the handler's code.
 
@@ -381,6 +405,26 @@ class Context:
         If `asyncio.timeout` or `asyncio.wait_for` cancels the step, its error is remembered as a TimeoutError.
         """
         return await self._family().steps.call(self._calls, name, partial(function, *args, **kwargs))
+
+    def with_retry(self, retry: RetryPolicy) -> RetryingSteps:
+        """Returns an object whose `step` and `astep` retry a failed step by this policy.
+
+            draft = context.with_retry(RetryPolicy(max_attempts=10)).step("draft", ask_model, ticket)
+
+        The handler gets the step's error only after the last try, or if the error is permanent or not retryable. If the
+        handler ends with that error, the execution becomes a dead letter. RetryAfter from the function sets the next
+        pause, and so does Snooze, which uses no try.
+
+        Between two tries the execution sleeps, so **the code before the step runs again**; see `sleep`. A step that is
+        concurrent or nested, or whose job starts at most once, keeps its slot during the pauses instead.
+
+        Raises InvalidField.
+        """
+        # The import is lazy for the same reason as in `_family`.
+        from raftsched.client.flows.step_retries import StepPolicy
+
+        with checking():
+            return RetryingSteps(self._family().steps, StepPolicy(retry))
 
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""

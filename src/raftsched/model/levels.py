@@ -218,6 +218,7 @@ COUNTED_COURSES = 8  # An edit of a named schedule keeps its count of runs for `
 DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retries, and runs if it follows the last run.
 DISCARDS_BEYOND_GAPS = 8  # A removed schedule's dead letters are discarded even if retention has removed its last run.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
+FINISHED_SLEEPS = 8  # A sleep that is over is DONE in the journal, so that a replay does not sleep again.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

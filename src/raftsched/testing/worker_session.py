@@ -14,7 +14,7 @@ from functools import partial
 
 from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import user_traceback
+from raftsched.client.messages.failure_reports import FinalFailure, user_traceback
 from raftsched.client.transport import blocking
 from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.app import Worker
@@ -151,6 +151,9 @@ class WorkerSession:
             # The test runner's own exceptions, which are no Exception, must reach the test.
             if context.family is not None and context.stop_reason is None and isinstance(error, Exception):
                 error = context.family.run.ending or error
+            if isinstance(error, FinalFailure):
+                error.error.add_note(f"The execution is not retried: {error.reason}.")
+                error = error.error
         return Ran(
             handler=context.handler,
             job_id=context.job_id,

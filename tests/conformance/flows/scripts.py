@@ -23,6 +23,14 @@ def step(name: str, question: str = "") -> Action:
     return {"do": "step", "name": name, "id": question or name}
 
 
+def retried(name: str, tries: int, ms: int = 0) -> Action:
+    return step(name) | {"tries": tries, "ms": ms}
+
+
+def sleep(ms: int, *, until: bool = False) -> Action:
+    return {"do": "sleep", "ms": ms, "until": until}
+
+
 def spawn(key: str, *flows: str) -> Action:
     return {"do": "spawn", "name": key, "names": flows}
 

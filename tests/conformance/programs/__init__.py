@@ -81,6 +81,9 @@ An action of `flow` has "do", "name" and the fields below. With "catch", the scr
 | workflow | creates the step "first" and its error step, from "each" action | the error step's job id |
 | upstreams | | "STEP ERROR" for each |
 
+The scenarios of the journal protocol, including sleeps and a step's retry policy, use a second program, which
+`flows.py` describes.
+
 ## The client
 
 * `PROGRAM create NAME TIMEOUT_MS` creates a cron job, reads it back, and prints its id and name.

@@ -8,6 +8,8 @@ actions as JSON. It returns the strings that these have noted, without empty one
 |---|---|---|
 | ask | asks for its "id" | the answer |
 | step | runs "body" and asks for its "id", in the step "name" | the answer |
+| step, with "tries" | the same, with a retry policy of that many attempts and a first backoff of "ms" | the answer |
+| sleep | sleeps for "ms"; with "until", until the time that is "ms" from now | |
 | spawn | spawns the flows in "names" under the key "name", with this run's handler | |
 | wait | waits for children, with "fast" and "allow", or for the signals in "names"; "ms" is a timeout | the value |
 | results, cancel | uses the latest spawn | the children's notes |
@@ -19,7 +21,7 @@ actions as JSON. It returns the strings that these have noted, without empty one
 | Answer | Meaning |
 |---|---|
 | declined | raises an error of the application's own class |
-| down, snooze | fails or snoozes, with an immediate retry |
+| down, snooze | fails or snoozes, and asks for an immediate retry, as with `RetryAfter(0)` |
 | broken, refused | fails permanently, with that word |
 | huge | stands for a value that no step can store |
 | end | ends early, with the only note "ended early" |
@@ -36,6 +38,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
+from datetime import UTC, datetime, timedelta
 
 from raftsched.client import (
     ChildFailed,
@@ -103,6 +106,13 @@ class Run:
         match action["do"]:
             case "ask":
                 self._note(await self.answer(action["id"]))
+            case "step" if "tries" in action:
+                policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] / 1000)
+                self._note(await context.with_retry(policy).astep(name, self._work, body, action["id"]))
+            case "sleep" if action.get("until"):
+                await context.asleep_until(datetime.now(UTC) + timedelta(milliseconds=action["ms"]))
+            case "sleep":
+                await context.asleep(action["ms"] / 1000)
             case "step":
                 self._note(await context.step_async(name, self._work, body, action["id"]))
             case "spawn":

@@ -1,17 +1,18 @@
-"""The spawns, waits and patches of one run of a handler. `Context` documents them for users."""
+"""The spawns, waits, sleeps and patches of one run of a handler. `Context` documents them for users."""
 
 import itertools
 from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import Calls
 from raftsched.client.errors import ChildFailed, InvalidField, WaitTimeout, permanent
-from raftsched.client.flows.journal import PATCH, SPAWN, WAIT, Identity
+from raftsched.client.flows import sleeps
+from raftsched.client.flows.journal import PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
@@ -121,6 +122,25 @@ class Family:
         entry = await self._wait(calls, limit, False, signals)
         return entry.signal or signals[0], _signal_value(entry)
 
+    async def sleep(self, calls: Calls, duration: timedelta | float) -> None:
+        """Applies rule J13."""
+        run, first = self.run, Identity(WAIT, signals=(SLEEP_SIGNAL,))
+        with checking():
+            length = sleeps.length_of(duration)
+        await run.admit(calls)
+        run.require_journal("A sleep")
+        with run.operation("wait"):
+            call = first._replace(repeat=self._waits[first])
+            if await run.look_up(calls, call) is None:
+                await sleeps.check(run, call, length, partial(run.ask, calls))
+            self._waits[first] += 1
+            run.failures.add_wait(())
+
+    async def sleep_until(self, calls: Calls, end: datetime) -> None:
+        with checking():
+            length = sleeps.length_until(end)
+        await self.sleep(calls, length)
+
     async def patched(self, calls: Calls, name: str) -> bool:
         """Applies rule J8."""
         run, call = self.run, Identity(PATCH, name)
@@ -167,6 +187,8 @@ class Family:
         self, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
     ) -> child_pb2.CheckWaitRequest:
         with checking():
+            if any(map(is_sleep_signal, signals)):
+                raise InvalidField(f"{SLEEP_SIGNAL} is reserved for sleeps; choose another name", field="signal")
             signal, *others = signals or ("",)
             request = build(
                 child_pb2.CheckWaitRequest, **self.run.lease, fail_fast=fail_fast, signal=signal, other_signals=others

@@ -1,4 +1,4 @@
-"""Decides which failures of steps and children a run has gone past without handling them (rules J9 to J11)."""
+"""Decides which failures of steps and children a run has gone past without handling them (J9 to J11, J15)."""
 
 import asyncio
 import sys
@@ -42,6 +42,8 @@ class Failures:
         # The steps and waits whose latest calls have failed or timed out, by their descriptions.
         self._latest: dict[str, _Failure] = {}
         self.has_step_snoozed = False
+        # By the error's id, the errors after which a step's retry policy has allowed no further try, with that step.
+        self._exhausted: dict[int, tuple[BaseException, Identity]] = {}
 
     def begin_call(self) -> None:
         self.calls += 1
@@ -56,6 +58,9 @@ class Failures:
         else:
             self._raised[id(error)] = self._latest[str(call)] = failure
         self._steps_since_wait.append(failure)
+
+    def add_exhausted(self, error: BaseException, call: Identity) -> None:
+        self._exhausted[id(error)] = error, call
 
     def add_child(self, error: BaseException, spawn: int) -> None:
         self._raised[id(error)] = _Failure(error, self.calls, spawn=spawn)
@@ -102,6 +107,23 @@ class Failures:
         for call, failure in reversed(self._latest.items()):
             if (failure.is_remembered or failure.calls < self.calls) and failure.step not in reopened_steps:
                 return call
+        return None
+
+    def why_final(self, error: BaseException, reopened_steps: set[str]) -> str | None:
+        """Says why the job's policy must not retry a handler that ends with this error, if it must not (J14, J15)."""
+        for cause in _causes(error, set()):
+            if cause in self._exhausted:
+                return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
+        sources = self._sources(error) if self._is_strict else []
+        if sources and all(
+            one.step and one.step not in reopened_steps and (one.is_remembered or one.calls < self.calls)
+            for one in sources
+        ):
+            return (
+                f"this error of the step {sources[0].step!r} is final, because the handler went on after it; give the"
+                " step a retry policy, with ctx.with_retry(policy).step(...), to retry it before the handler sees its"
+                " error"
+            )
         return None
 
     def is_for_lost_attribute(self, error: BaseException, steps: set[str]) -> bool:

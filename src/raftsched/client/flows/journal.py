@@ -13,6 +13,9 @@ WAIT = child_pb2.JOURNAL_ENTRY_TYPE_WAIT
 CANCEL = child_pb2.JOURNAL_ENTRY_TYPE_CANCEL
 PATCH = child_pb2.JOURNAL_ENTRY_TYPE_PATCH
 
+# The signal that a sleep waits for (J13). The pauses of a step add "/" and its name.
+SLEEP_SIGNAL = "raftsched.sleep"
+
 _NOUNS = {STEP: "step", SPAWN: "spawn", CANCEL: "cancel of the spawn", PATCH: "patch"}
 
 
@@ -33,11 +36,18 @@ class Identity(NamedTuple):
         return cls(entry.type, entry.name, entry.repeat)
 
     def __str__(self) -> str:
+        if self.signals and is_sleep_signal(self.signals[0]):
+            step = self.signals[0].partition("/")[2]
+            return f"the pause of the step {step!r}" if step else "a sleep"
         if self.signals:
             return f"the wait for the signal {' or '.join(map(repr, self.signals))}"
         if self.type == WAIT:
             return "the wait for children"
         return f"the {_NOUNS.get(self.type, 'call')} {repr(self.name) if self.name else 'without a key'}"
+
+
+def is_sleep_signal(name: object) -> bool:
+    return isinstance(name, str) and name.partition("/")[0] == SLEEP_SIGNAL
 
 
 def is_settled(entry: JournalEntry) -> bool:

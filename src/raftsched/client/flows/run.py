@@ -34,6 +34,7 @@ from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.step_errors import is_partial
 from raftsched.client.internal.client_rpc import ClientRpc
+from raftsched.client.messages.failure_reports import FinalFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry
@@ -53,7 +54,7 @@ _MAX_UNHANDLED = 1_000
 _MAX_NAME_LENGTH = 150
 
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
-_in_operation: ContextVar[bool] = ContextVar("raftsched_in_operation", default=False)
+_in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 
 
 @dataclass(eq=False, slots=True)
@@ -61,16 +62,31 @@ class Operation:
     """A step, spawn or wait in progress."""
 
     kind: str
-    # Whether a step's function or a spawn's iterable has called it.
-    is_nested: bool = field(default_factory=_in_operation.get)
+    # The step whose function, or the spawn whose iterable, has called it.
+    outer: "Operation | None" = field(default_factory=_in_operation.get)
+    # The kinds and names of the operations inside it, at any depth.
+    inner: list[tuple[str, str | None]] = field(default_factory=list)
     # Whether another operation has been in progress at the same time.
     is_concurrent: bool = False
     # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
     has_begun: bool = False
     has_failed: bool = False
-    # Each is resolved when the operation ends.
+    # For a step: whether it is between two tries, and its sleep may yet suspend the run.
+    is_pausing: bool = False
+    # Each is resolved when the operation ends, or clears one of the flags above.
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
+
+    @property
+    def is_nested(self) -> bool:
+        return self.outer is not None
+
+    def outers(self) -> Iterator["Operation"]:
+        """Yields the operations around this one."""
+        outer = self.outer
+        while outer is not None:
+            yield outer
+            outer = outer.outer
 
     @property
     def can_end(self) -> bool:
@@ -84,7 +100,7 @@ class Run:
     Invariant: once the run has an `ending`, every operation raises, and the worker reports that ending.
 
     Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
-    would abandon the other operation halfway.
+    would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
     def __init__(
@@ -160,14 +176,41 @@ class Run:
         if isinstance(calls, BlockingCalls):
             calls.refuse_event_loop()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
-        await self.wait_for(calls, lambda operation: operation.has_failed)
-        if self._refusal is not None:
-            self._refuse(self._refusal)
+        await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
+        self.refuse_if_ended()
         if self._is_closed and not in_step.get():
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
         if self.is_strict:
             self.require_journal("A strict handler")
+
+    def refuse_if_ended(self) -> None:
+        if self._refusal is not None:
+            self._refuse(self._refusal)
+
+    async def wait_for_pauses(self, calls: Calls) -> None:
+        """Waits for a pause that another thread has begun since `admit`. Raises if that has ended the run."""
+        await self.wait_for(calls, lambda operation: operation.is_pausing)
+        self.refuse_if_ended()
+
+    def begin_pause_if_alone(self, operation: Operation) -> bool:
+        """Holds other calls back until `idle`, unless the step is concurrent. Returns whether it does."""
+        with self.lock:
+            operation.is_pausing = not operation.is_concurrent
+        return operation.is_pausing
+
+    def idle(self, operation: Operation) -> None:
+        """Notes that a step has no try and no pause in progress, so that no other call waits for it."""
+        with self.lock:
+            operation.has_begun = operation.has_failed = operation.is_pausing = False
+        self._wake_waiters(operation)
+
+    async def snooze_from_step(self, calls: Calls, operation: Operation, delay_s: float, reason: str) -> NoReturn:
+        """Abandons a step and those around it, lets the other steps in progress finish, and then snoozes."""
+        for abandoned in (operation, *operation.outers()):
+            self.idle(abandoned)
+        await self.wait_for(calls, lambda other: other.has_begun and other.can_end)
+        self.snooze(delay_s, reason)
 
     @contextmanager
     def operation(self, kind: str, name: str | None = None) -> Iterator[Operation]:
@@ -189,9 +232,11 @@ class Run:
             if other is not None:
                 other.is_concurrent = operation.is_concurrent = True
             self.used.add((kind, name))
+            for outer in operation.outers():
+                outer.inner.append((kind, name))
             self._running.add(operation)
             self.failures.begin_call()
-        outside = _in_operation.set(True)
+        outside = _in_operation.set(operation)
         try:
             yield operation
         except BaseException:
@@ -200,10 +245,15 @@ class Run:
         finally:
             with self.lock:
                 self._running.remove(operation)
-            for waiter in operation.waiters:
-                if waiter.set_running_or_notify_cancel():
-                    waiter.set_result(None)
+            self._wake_waiters(operation)
             _in_operation.reset(outside)
+
+    def _wake_waiters(self, operation: Operation) -> None:
+        with self.lock:
+            waiters, operation.waiters = operation.waiters, []
+        for waiter in waiters:
+            if waiter.set_running_or_notify_cancel():
+                waiter.set_result(None)
 
     @property
     def has_operations(self) -> bool:
@@ -278,7 +328,9 @@ class Run:
         self._is_closed = True
         # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
         awaits_all = self.is_strict and isinstance(error, Exception)
-        await self.wait_for(calls, lambda one: one.can_end and (one.has_failed or (awaits_all and one.has_begun)))
+        await self.wait_for(
+            calls, lambda one: one.can_end and (one.has_failed or one.is_pausing or (awaits_all and one.has_begun))
+        )
 
     async def conclude(self, calls: Calls, error: BaseException | None, *, is_draining: bool) -> BaseException | None:
         """Takes what the handler has raised, or None after a return, and returns what to report. Safe to repeat."""
@@ -287,7 +339,9 @@ class Run:
             await self.close(calls, error)
             if error is not None:
                 reopened_steps = await self._name_unhandled(calls, error)
-                if isinstance(error, Snooze) and not (is_draining or self.failures.has_step_snoozed):
+                if not isinstance(error, Snooze):
+                    self._check_final(error, reopened_steps)
+                elif not (is_draining or self.failures.has_step_snoozed):
                     await self._check_snooze(calls, reopened_steps)
             else:
                 try:
@@ -312,6 +366,12 @@ class Run:
                 calls, unhandled_steps=sorted(steps)[:_MAX_UNHANDLED], unhandled_spawns=sorted(spawns)[:_MAX_UNHANDLED]
             )
         return steps
+
+    def _check_final(self, error: BaseException, reopened_steps: set[str]) -> None:
+        """Makes the failure permanent if rule J14 or J15 says so."""
+        reason = self.failures.why_final(error, reopened_steps)
+        if reason and self.ending is None and not report_of(error).permanent:
+            self.ending = FinalFailure(error, reason)
 
     async def _check_snooze(self, calls: Calls, reopened_steps: set[str]) -> None:
         """Applies rule J11."""

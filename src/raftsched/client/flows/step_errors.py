@@ -34,13 +34,17 @@ _PARTIAL = b'{"partial":true'
 _SECRET_HEADER = re.compile("cookie|auth|token|secret|key|session", re.IGNORECASE)
 
 
-def stored_error(error: BaseException) -> StepError:
+def stored_error(error: BaseException, pause_ms: int | None = None) -> StepError:
+    """`pause_ms` says that the step is tried again after that time (J14)."""
     if isinstance(error, asyncio.CancelledError):
         return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
     stored = StepError(message=truncate(_text(error)), error_class=class_names(error)[0])
+    pause = {} if pause_ms is None else {"pause_ms": pause_ms}
+    if pause:
+        stored.details = to_compact_json(pause).encode()
     for limit_bytes in _PART_LIMITS_BYTES:
         records = (writer := _Writer(limit_bytes)).records(error)
-        details = to_compact_json({"partial": writer.is_partial, "python": records}).encode(errors="replace")
+        details = to_compact_json({"partial": writer.is_partial, "python": records, **pause}).encode(errors="replace")
         if len(details) <= _MAX_DETAILS_BYTES:
             stored.details = details
             break
@@ -54,6 +58,14 @@ def rebuilt_error(stored: StepError) -> BaseException:
     with _Optional("its class"):
         return _Reader(json.loads(stored.details)["python"]).error(0)
     return StepFailed(stored.message, stored.error_class)
+
+
+def stored_pause_ms(stored: StepError) -> int | None:
+    """Returns the pause that follows this error; None if the handler has got the error."""
+    with _Optional("its pause"):
+        if b'"pause_ms"' in stored.details and type(pause_ms := json.loads(stored.details).get("pause_ms")) is int:
+            return pause_ms
+    return None
 
 
 def is_partial(stored: StepError) -> bool:

@@ -1,31 +1,45 @@
-"""Runs a handler's remembered steps (rules J3 to J6). A step claims a dedup key, and completes it with its outcome."""
+"""Runs a handler's remembered steps (rules J3 to J6, J14).
+
+A step claims a dedup key, and completes it with its outcome. With a retry policy, each try does that, and a sleep lies
+between two tries. A step that must not suspend the run *pauses in place* instead: its tries share one claim.
+"""
 
 import asyncio
 import inspect
+import logging
+import time
 from collections import Counter
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from typing import Any, NoReturn
 
 from google.protobuf.message import Message
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
-from raftsched.client.flows import transactions
+from raftsched.client.attempt.draining import Draining
+from raftsched.client.flows import sleeps, transactions
 from raftsched.client.flows.journal import STEP, Identity
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
-from raftsched.client.flows.step_errors import INTERRUPTED, is_partial, rebuilt_error, stored_error
+from raftsched.client.flows.step_errors import INTERRUPTED, is_partial, rebuilt_error, stored_error, stored_pause_ms
+from raftsched.client.flows.step_retries import StepPolicy
 from raftsched.client.flows.values import StepCodec
-from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.failure_reports import PlainFailure, report_of
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import reject_unevaluated
 from raftsched.client.outcomes import Snooze
 from raftsched.v1 import child_pb2, dedup_pb2
 
+logger = logging.getLogger(__name__)
+
 # A step that the handler cancelled in an earlier run waits this many iterations of the event loop for the same to
 # happen again. A TaskGroup or a race cancels at once, since the outcome that caused it is remembered too. Otherwise the
 # cause was a timeout.
 _CANCEL_ITERATIONS = 20
+# How often a pause in place looks whether the worker has stopped the handler.
+_STOP_CHECK_S = 0.1
+_MS = timedelta(milliseconds=1)
 
 
 class Steps:
@@ -51,19 +65,22 @@ class Steps:
         # By name, the number of this run's calls whose errors are in the journal.
         self.repeats: Counter[str] = Counter()
 
-    async def call(self, calls: Calls, name: str, function: "partial[Any]") -> Any:
+    async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
         with checking():
             codec = StepCodec(function.func, is_strict=self.run.is_strict)
         await self.run.admit(calls)
+        if policy is not None:
+            self.run.require_journal("A step's retry policy")
         with self.run.operation("step", name) as operation:
+            await self.run.wait_for_pauses(calls)
             if operation.is_nested and self.run.is_strict:
                 text = (
                     f"a strict handler cannot call the step {name!r} inside another step or a spawn, because a later"
                     " run could skip it unnoticed: call it from the handler itself"
                 )
                 self.run.end(PlainFailure(text, permanent=True))
-            stored = await _Step(self, calls, name, operation).result(function, codec)
+            stored = await _Step(self, calls, name, operation, policy).result(function, codec)
         self.run.failures.supersede(Identity(STEP, name))
         try:
             # The first run decodes the stored value too, so that every run continues with an equal one.
@@ -73,29 +90,50 @@ class Steps:
 
 
 class _Step:
-    """One call of a step."""
+    """One call of a step by the handler, with all its tries. `_identity` is that of the current try."""
 
-    def __init__(self, steps: Steps, calls: Calls, name: str, operation: Operation) -> None:
+    def __init__(self, steps: Steps, calls: Calls, name: str, operation: Operation, policy: StepPolicy | None) -> None:
         self._steps = steps
         self._run = steps.run
         self._calls = calls
         self._operation = operation
         self._identity = Identity(STEP, name, steps.repeats[name])
         self._is_nested = in_step.get()
-        if (entry := self._run.journal.find(self._identity)) is not None and entry.concurrent:
-            operation.is_concurrent = True
+        self._policy = policy
+        # The number of tries that have failed, in this run or earlier ones.
+        self._failures = 0
+        # The Unix time of the first try.
+        self._began_s = sleeps.now_s()
         # A cancellation that `_ask` has delayed.
         self._cancellation: asyncio.CancelledError | None = None
 
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         """Returns the step's encoded result, or raises its error."""
-        while (entry := await self._run.look_up(self._calls, self._identity)) is not None:
-            if not self._run.is_left_behind(entry) and (self._run.is_strict or not self._is_outdated(entry)):
+        while True:
+            if (entry := await self._look_up()) is None:
+                claim = await self._claim()
+                outcome = claim.result if claim.completed else await self._perform(function, codec)
+                if isinstance(outcome, bytes):
+                    return self._unless_cancelled(outcome)
+                await self._sleep(outcome)
+            elif (pause_ms := stored_pause_ms(entry.error)) is not None:
+                if not self._failures:
+                    self._began_s = entry.start_time.ToMilliseconds() / 1000
+                self._failures += 1
+                await self._sleep(timedelta(milliseconds=pause_ms))
+            elif not self._run.is_left_behind(entry) and (self._run.is_strict or not self._is_outdated(entry)):
                 return await self._remembered(entry)
-            self._steps.repeats[entry.name] += 1
-            self._identity = self._identity._replace(repeat=entry.repeat + 1)
-        claim = await self._claim()
-        stored = claim.result if claim.completed else await self._perform(function, codec)
+            else:
+                self._failures, self._began_s = 0, sleeps.now_s()
+            self._steps.repeats[self._identity.name] += 1
+            self._identity = self._identity._replace(repeat=self._identity.repeat + 1)
+
+    async def _look_up(self) -> child_pb2.JournalEntry | None:
+        if (entry := self._run.journal.find(self._identity)) is not None and entry.concurrent:
+            self._operation.is_concurrent = True
+        return await self._run.look_up(self._calls, self._identity)
+
+    def _unless_cancelled(self, stored: bytes) -> bytes:
         if self._cancellation is not None:
             if self._steps.stopped() is None and self._run.has_journal and not self._is_nested:
                 # This run would take the branch of a timeout, and all later runs that of the success.
@@ -119,14 +157,15 @@ class _Step:
             raise rebuilt_error(entry.error)
         except BaseException as error:
             self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True)
+            if self._failures:
+                self._run.failures.add_exhausted(error, self._identity)
             raise
 
     async def _claim(self) -> dedup_pb2.ClaimResponse:
         run = self._run
         self._refuse_after_stop()
         if self._steps.block.draining and not (self._is_nested or self._steps.starts_once):
-            await run.wait_for(self._calls, lambda operation: operation.has_begun)
-            run.snooze(0, f"the worker is stopping, and leaves {self._identity} to another worker")
+            await self._hand_over()
         self._operation.has_begun = True
         with checking():
             request = build(dedup_pb2.ClaimRequest, **self._fields(), **run.lease, keep_while_unfinished=True)
@@ -139,21 +178,92 @@ class _Step:
             run.progressed()
         return claim
 
-    async def _perform(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
-        outside = in_step.set(True)
-        try:
-            if self._cancellation is not None:
-                raise self._cancellation
-            self._refuse_after_stop()
-            with transactions.installed.watching() as writes:
-                value = function()
-                if inspect.isawaitable(value) and not isinstance(self._calls, BlockingCalls):
-                    value = await value
-        except (Exception, asyncio.CancelledError) as error:
-            await self._record_error(error)
-            raise
-        finally:
-            in_step.reset(outside)
+    async def _hand_over(self) -> NoReturn:
+        reason = f"the worker is stopping, and leaves {self._identity} to another worker"
+        await self._run.snooze_from_step(self._calls, self._operation, 0, reason)
+
+    async def _perform(self, function: Callable[[], Any], codec: StepCodec) -> bytes | timedelta:
+        """Calls the function under one claim. Returns its stored result, or the length of the sleep before a retry."""
+        pause = None
+        while True:
+            outside = in_step.set(True)
+            try:
+                if pause is not None:
+                    await self._pause_in_place(pause)
+                if self._cancellation is not None:
+                    raise self._cancellation
+                self._refuse_after_stop()
+                with transactions.installed.watching() as writes:
+                    value = function()
+                    if inspect.isawaitable(value) and not isinstance(self._calls, BlockingCalls):
+                        value = await value
+            except (Exception, asyncio.CancelledError) as error:
+                if (pause := await self._pause_after(error)) is None:
+                    await self._record_error(error)
+                    raise
+                if self._may_suspend and self._run.begin_pause_if_alone(self._operation):
+                    await self._ask(self._completion(b"", error=stored_error(error, pause // _MS)))
+                    return pause
+            else:
+                return await self._store(value, codec, writes)
+            finally:
+                in_step.reset(outside)
+
+    @property
+    def _may_suspend(self) -> bool:
+        return not (self._operation.is_nested or self._steps.starts_once)
+
+    async def _pause_after(self, error: BaseException) -> timedelta | None:
+        """Applies the retry policy to a try's error. Returns None if the handler gets that error."""
+        policy, operation = self._policy, self._operation
+        if policy is None or not isinstance(error, Exception) or self._is_over:
+            return None
+        report = report_of(error)
+        # In place, a simulated clock would never reach the time for which the step is waiting.
+        ends_run = not (operation.is_nested or operation.is_concurrent) or sleeps.is_clock_simulated()
+        if report.snooze and ends_run and not self._steps.starts_once:
+            await self._run.snooze_from_step(self._calls, operation, report.retry_after_ms / 1000, report.error)
+        self._failures += not report.snooze
+        if (pause_ms := policy.pause_ms(report, self._failures, (sleeps.now_s() - self._began_s) * 1000)) is None:
+            self._run.failures.add_exhausted(error, self._identity)
+            return None
+        if not report.snooze:
+            text = "try %d of %d of %s has failed, and the next follows in %.1f s: %s"
+            logger.warning(text, self._failures, policy.max_attempts, self._identity, pause_ms / 1000, report.error)
+        # The next try calls the same inner steps, and gets the results of those that have succeeded.
+        self._run.used.difference_update(operation.inner)
+        return pause_ms * _MS
+
+    async def _sleep(self, length: timedelta) -> None:
+        """Returns once the sleep after the current try is over. Raises Suspended."""
+        run, operation, call = self._run, self._operation, sleeps.pause_after(self._identity)
+        if await run.look_up(self._calls, call) is None and self._may_suspend:
+            # If the journal has the pause, another branch may have begun a step before this run came to it.
+            await run.wait_for(self._calls, lambda other: other.has_begun and other is not operation)
+            operation.is_pausing = True
+            await sleeps.check(run, call, length, self._ask)
+        run.idle(operation)
+
+    async def _pause_in_place(self, length: timedelta) -> None:
+        """Waits without giving up the claim or the slot. A stop ends the wait, and so does a drain."""
+        draining = Draining() if self._steps.starts_once else self._steps.block.draining
+        left_s = length.total_seconds()
+        if sleeps.is_clock_simulated():
+            self._began_s, left_s = self._began_s - left_s, 0
+        end_s = time.monotonic() + left_s
+        while self._cancellation is None and not self._is_over:
+            slice_s = max(0, min(end_s - time.monotonic(), _STOP_CHECK_S))
+            if draining.wait(slice_s) if isinstance(self._calls, BlockingCalls) else await draining.await_(slice_s):
+                await self._hand_over()
+            if slice_s < _STOP_CHECK_S:
+                break
+        self._run.refuse_if_ended()
+
+    @property
+    def _is_over(self) -> bool:
+        return self._run.ending is not None or self._steps.stopped() is not None
+
+    async def _store(self, value: object, codec: StepCodec, writes: transactions.Writes) -> bytes:
         try:
             # Such a function has had no effect, so its step stays open.
             reject_unevaluated(value, f"{self._identity} returned")
@@ -186,8 +296,7 @@ class _Step:
         if isinstance(error, Snooze):
             run.failures.has_step_snoozed = True
             return
-        is_over = run.ending is not None or self._steps.stopped() is not None
-        if run.has_journal and not is_over:
+        if run.has_journal and not self._is_over:
             self._operation.has_failed = True
             await self._ask(self._completion(b"", error=stored_error(error)))
             self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)

@@ -145,7 +145,7 @@ def _set_shared_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str)
     if spec.retry is not None:
         require(spec.retry, values.RetryPolicy, "retry")
         with within("retry"):
-            _set_retry(job.retry, spec.retry)
+            set_retry(job.retry, spec.retry)
     if spec.retention is not None:
         require(spec.retention, values.Retention, "retention")
         with within("retention"):
@@ -349,7 +349,7 @@ def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> N
     assign(message, "max_executions", retention.max_executions)
 
 
-def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
+def set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
     assign(message, "max_attempts", retry.max_attempts)
     set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
     if retry.max_backoff is not None:

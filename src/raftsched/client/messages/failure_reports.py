@@ -87,6 +87,19 @@ class ReportedFailure(PlainFailure):
         super().__init__(report.error, permanent=report.permanent)
 
 
+class FinalFailure(ReportedFailure):
+    """Stands for a handler's error that no retry could mend. It is reported like that error, but as permanent."""
+
+    def __init__(self, error: BaseException, reason: str) -> None:
+        self.error = self.__cause__ = error
+        self.reason = reason
+        report = report_of(error)
+        # Lists and `why` show only the first line.
+        first, newline, rest = report.error.partition("\n")
+        text = truncate(f"{truncate(first, MAX_ERROR_BYTES // 2)} ({reason}){newline}{rest}")
+        super().__init__(report._replace(error=text, permanent=True, retry_after_ms=0))
+
+
 _OWN_CLASSES = (PlainFailure, Snooze, RetryAfter, PermanentError, Suspended, RaftschedError)
 
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import user_traceback
+from raftsched.client.messages.failure_reports import FinalFailure, user_traceback
 from raftsched.client.worker.logs import dead_letter_logger
 from raftsched.client.worker.stacks import Frame, Raised, TracedFailure
 from raftsched.common import masking
@@ -130,6 +130,7 @@ def _using(sdk: Any, isolation_scope: object, current_scope: object) -> Iterator
 
 
 def _send_event(context: Context, error: BaseException) -> None:
+    error = error.error if isinstance(error, FinalFailure) else error
     sdk = _imported_sdk()
     details = {"job": context.job_id, "execution": context.execution_id, "attempt": context.attempt}
     scope = {

@@ -10,6 +10,7 @@ from types import FrameType
 from typing import NamedTuple
 
 from raftsched.client.messages.failure_reports import (
+    FinalFailure,
     Report,
     ReportedFailure,
     causes_of,
@@ -47,6 +48,7 @@ class TracedFailure(ReportedFailure):
 
 def chain_of(error: BaseException) -> tuple[Raised, ...]:
     """Describes the exception, followed by its causes."""
+    error = error.error if isinstance(error, FinalFailure) else error
     return tuple(
         Raised(class_names(one)[0], _message(one), user_frames(traceback.walk_tb(one.__traceback__)))
         for one in (error, *causes_of(error))
