@@ -53,13 +53,20 @@ type flow struct {
 	// begun counts the steps and spawns that have begun.
 	begun uint32
 	// working counts the steps between their claims and their completions, and workingBeforeDrain those of them that
-	// began before the worker's drain. stepEnded is signalled when they decrease.
+	// began before the worker's drain.
 	working, workingBeforeDrain int
-	stepEnded                   sync.Cond
+	// pausing is the step that is between two tries, and whose sleep may suspend the execution. No call begins meanwhile.
+	pausing *call
+	// changed is signalled when working decreases, and when pausing is cleared.
+	changed sync.Cond
+	// nestedDone lists the nested steps that have succeeded, and are therefore in used.
+	nestedDone []*call
 	// The next wait for children covers the spawns with afterSpawn < number <= throughSpawn.
 	afterSpawn, throughSpawn uint32
 	// ended is the error that has ended the run. Further calls return it, and the worker reports it. It is set once.
 	ended error
+	// over is closed when ended is set.
+	over chan struct{}
 	// hasLeft means that a handler which is not strict has left its journal, so the run is no longer compared.
 	hasLeft   bool
 	endsEarly bool
@@ -82,9 +89,9 @@ func (e *Execution) ensureFlow() *flow {
 	if e.flow.Load() == nil {
 		f := &flow{
 			e: e, patches: map[string]bool{}, used: map[callID]bool{}, repeats: map[callID]uint32{},
-			active: map[pb.JournalEntryType]int{}, latest: latestFailures{},
+			active: map[pb.JournalEntryType]int{}, latest: latestFailures{}, over: make(chan struct{}),
 		}
-		f.stepEnded.L = &f.mu
+		f.changed.L = &f.mu
 		e.flow.CompareAndSwap(nil, f)
 	}
 	return e.flow.Load()
@@ -100,8 +107,13 @@ func (f *flow) locked(action func()) {
 func (f *flow) end(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.endLocked(err)
+}
+
+func (f *flow) endLocked(err error) error {
 	if f.ended == nil {
 		f.ended = err
+		close(f.over)
 	}
 	return f.ended
 }
@@ -187,9 +199,10 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	}
 	c, err := f.begin(id)
 	if err != nil {
-		return Permanent(err)
+		return cmp.Or(e.endedBy(), Permanent(err))
 	}
 	defer f.locked(func() {
+		c.endPause()
 		f.active[id.entryType]--
 		if !succeeded {
 			delete(f.used, id)
@@ -211,7 +224,12 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 func (f *flow) begin(id callID) (*call, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	for f.pausing != nil {
+		f.changed.Wait()
+	}
 	switch entryType := id.entryType; {
+	case f.ended != nil:
+		return nil, f.ended
 	case entryType == cancelEntry && !f.e.strict:
 		// Only a strict handler would fail for a cancel that later runs skip.
 	case entryType != stepEntry && f.active[stepEntry] > 0:
@@ -236,6 +254,9 @@ func (f *flow) begin(id callID) (*call, error) {
 	}
 	overlaps := f.hasStepOrSpawn()
 	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload)}
+	if _, found := recordedPause(c.entry); found {
+		f.pausing = c
+	}
 	f.active[id.entryType]++
 	f.failures.calls++
 	return c, nil
@@ -248,6 +269,11 @@ func (f *flow) hasStepOrSpawn() bool { return f.active[stepEntry]+f.active[spawn
 func (c *call) isConcurrent() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.hasOverlapped()
+}
+
+// hasOverlapped is isConcurrent for a caller that holds the lock.
+func (c *call) hasOverlapped() bool {
 	return c.overlaps || c.begun != c.number || c.entry.GetConcurrent()
 }
 
@@ -372,6 +398,9 @@ func (f *flow) conclude(err error) error {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
 			}
 		}
+		if step := failures.finalSource(err, reopenedSteps); step != "" && f.e.strict {
+			err = f.finalError(err, step)
+		}
 		return cmp.Or(f.checkSnooze(err, reopenedSteps), err)
 	}
 	if !endsEarly {
@@ -384,6 +413,18 @@ func (f *flow) conclude(err error) error {
 			"or wait with AllowFailures", ignored[0]))
 	}
 	return err
+}
+
+// finalError applies J15 to a handler's error that comes from the final failure of a step.
+func (f *flow) finalError(err error, step string) error {
+	failure := failureOf(err, f.e.client.config.tokens)
+	if failure.Permanent || failure.Snooze {
+		return err
+	}
+	advice := fmt.Sprintf(" (this error of the step %q is final, because the handler went on after it; "+
+		"RunStepWithRetry retries a step before the handler sees its error)", step)
+	// The verb wraps the error without repeating its text, which is shortened to leave room for the advice.
+	return Permanent(fmt.Errorf("%s%s%.0w", truncate(failure.Error, maxErrorBytes-len(advice)), advice, err))
 }
 
 // checkSnooze applies J11 to the handler's error. It returns nil if that error stands.

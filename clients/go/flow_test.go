@@ -188,6 +188,8 @@ func TestNewCallsEndARunThatHasNoJournal(t *testing.T) {
 	for _, call := range []func(*Execution){
 		func(e *Execution) { e.Patched(ctx, "new") },
 		func(e *Execution) { WaitAny[any](ctx, e, []string{"a", "b"}) },
+		func(e *Execution) { e.Sleep(ctx, 0) },
+		func(e *Execution) { RunStepWithRetry(ctx, e, "a", func() (int, error) { return 0, nil }) },
 		func(e *Execution) { e.strict = true; e.Wait(ctx) },
 	} {
 		e := &Execution{}

@@ -26,7 +26,10 @@ const (
 // A Harness runs a worker's handlers in a test, without a cluster. Each call of [Task.Test] is one attempt, with the
 // real encoding, middleware and error hook. After an error, the next call is the next attempt of the same execution,
 // whatever the retry policy says. After a success or a permanent error, it begins a new execution. Each execution has a
-// journal for its steps and patches. To test a deployment, replace Worker between two attempts.
+// journal for its steps, sleeps and patches. To test a deployment, replace Worker between two attempts.
+//
+// A sleep, or a step's pause between two tries, ends the call with [ErrSuspended]. The next call continues after it at
+// once, and the journal's times move back as if it had passed.
 //
 // Dedup keys last as long as the harness. [Execution.Client] records the jobs that a handler creates without checking
 // or running them, and refuses other calls. Attempts must not overlap, but the methods may be called during one.
@@ -119,7 +122,7 @@ func (h *Harness) Created() []*pb.Job {
 	return slices.Clone(h.created)
 }
 
-// Journal returns the steps and patches of the latest execution, with their outcomes.
+// Journal returns the steps, sleeps and patches of the latest execution, with their outcomes.
 func (h *Harness) Journal() []*pb.JournalEntry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -234,10 +237,17 @@ func (h *Harness) respond(method string, request, response any) error {
 		reply = &pb.GetJournalResponse{Entries: h.journal.entries}
 	case *pb.AmendJournalRequest:
 		reply = h.journal.amend(request)
+	case *pb.CheckWaitRequest:
+		if !isSleepSignal(request.Signal) {
+			return needsCluster(method)
+		}
+		if h.latest.grace > 0 {
+			return invalid("execution_id", "cannot sleep, because its job has AtMostOnce and a handler starts again after each sleep")
+		}
+		reply = h.journal.sleep(request)
 	case *pb.ClaimRequest:
 		if request.Step != nil {
-			h.journal.claim(strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)
-			reply = &pb.ClaimResponse{Claimed: true}
+			reply = h.journal.claim(strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)
 			break
 		}
 		result, completed := h.completed[dedupKey{request.Namespace, request.Key}]

@@ -2,16 +2,17 @@ package raftsched
 
 import (
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	pb "raftsched/raftschedv1"
 )
 
-// harnessJournal keeps the steps and patches of a harness's current execution, as a node would.
+// harnessJournal keeps the steps, sleeps and patches of a harness's current execution, as a node would.
 type harnessJournal struct {
 	entries []*pb.JournalEntry
-	// The other fields describe the latest attempt. failed lists the steps that have failed since its last claim.
+	// The other fields describe the latest attempt. failed lists the steps that have failed since its last claim or sleep.
 	failed                    []*pb.JournalEntry
 	hasWarned, resetsAttempts bool
 }
@@ -36,12 +37,51 @@ func (j *harnessJournal) step(name string, call *pb.StepCall) *pb.JournalEntry {
 	return entry
 }
 
-func (j *harnessJournal) claim(name string, call *pb.StepCall) {
+func (j *harnessJournal) goPastFailures() {
 	for _, entry := range j.failed {
 		entry.Handled = true
 	}
+	j.failed = nil
+}
+
+func (j *harnessJournal) claim(name string, call *pb.StepCall) *pb.ClaimResponse {
 	entry := j.step(name, call)
-	entry.Outcome, entry.EndTime, j.failed = entryPending, nil, nil
+	if entry.Outcome == entryDone {
+		return &pb.ClaimResponse{Completed: true, Result: entry.Value}
+	}
+	j.goPastFailures()
+	entry.Outcome, entry.EndTime = entryPending, nil
+	return &pb.ClaimResponse{Claimed: true}
+}
+
+// sleep suspends the first run that reaches a sleep. For the next run, the sleep is over.
+func (j *harnessJournal) sleep(request *pb.CheckWaitRequest) *pb.CheckWaitResponse {
+	j.goPastFailures()
+	id := waitID([]string{request.Signal}, 0, false)
+	id.repeat = request.Repeat
+	entry := j.entry(id)
+	if entry.Deadline == nil {
+		entry.Name, entry.Signals, entry.Outcome = "", []string{request.Signal}, entryPending
+		entry.Deadline = timestamppb.New(entry.StartTime.AsTime().Add(request.Timeout.AsDuration()))
+		j.resetsAttempts = j.resetsAttempts || !j.hasWarned
+		if request.Timeout.AsDuration() > 0 {
+			j.backdate(request.Timeout.AsDuration())
+			return &pb.CheckWaitResponse{Outcome: pb.WaitOutcome_WAIT_OUTCOME_SUSPEND}
+		}
+	}
+	entry.Outcome, entry.EndTime = entryDone, timestamppb.Now()
+	return &pb.CheckWaitResponse{Outcome: pb.WaitOutcome_WAIT_OUTCOME_DONE, Entry: entry}
+}
+
+// backdate moves all entries into the past, as if a skipped time had passed.
+func (j *harnessJournal) backdate(skipped time.Duration) {
+	for _, entry := range j.entries {
+		for _, field := range []**timestamppb.Timestamp{&entry.StartTime, &entry.EndTime, &entry.Deadline} {
+			if *field != nil {
+				*field = timestamppb.New((*field).AsTime().Add(-skipped))
+			}
+		}
+	}
 }
 
 func (j *harnessJournal) complete(name string, call *pb.StepCall, result []byte) {

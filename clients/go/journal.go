@@ -3,6 +3,7 @@ package raftsched
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	pb "raftsched/raftschedv1"
@@ -53,9 +54,14 @@ func idOf(entry *pb.JournalEntry) callID {
 }
 
 func (id callID) String() (text string) {
+	const pausePrefix = `["` + sleepSignal + "/"
 	switch {
 	case id.entryType != waitEntry:
 		text = fmt.Sprintf("the %s %q", entryNames[id.entryType], id.name)
+	case id.name == `["`+sleepSignal+`"]`:
+		text = "the sleep"
+	case strings.HasPrefix(id.name, pausePrefix):
+		text = `the pause of the step "` + strings.TrimSuffix(id.name[len(pausePrefix):], "]")
 	case id.name != "":
 		text = "the wait for a signal of " + id.name
 	case id.failFast:

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -89,6 +90,9 @@ type errorDetails struct {
 	Permanent    bool     `json:"go_permanent,omitempty"`
 	RetryAfterMs int64    `json:"go_retry_after_ms,omitempty"`
 	Panicked     bool     `json:"go_panicked,omitempty"`
+	// PauseMs is set if another try of the step follows the failure, after a sleep of this length (J14). Its key has no
+	// prefix, because the Python SDK uses the same one.
+	PauseMs *int64 `json:"pause_ms,omitempty"`
 }
 
 type errorPart struct {
@@ -116,6 +120,13 @@ func (n netFlags) Temporary() bool { return n.IsTemporary }
 // The standard library matches these sentinels with Is methods, partly of types that it does not export.
 var wellKnownErrors = []error{
 	context.DeadlineExceeded, context.Canceled, errors.ErrUnsupported, fs.ErrNotExist, fs.ErrExist, fs.ErrPermission,
+}
+
+// recordPausedError describes a try's error. No handler gets it, so the details need nothing but the pause.
+func recordPausedError(err error, pause time.Duration, tokens *tokenSource) *pb.StepError {
+	failure := failureOf(err, tokens)
+	details := fmt.Appendf(nil, `{"pause_ms":%d}`, pause.Milliseconds())
+	return &pb.StepError{Message: failure.Error, ErrorClass: failure.ErrorClass, Details: details}
 }
 
 func recordError(err error, panicked bool, tokens *tokenSource) *pb.StepError {

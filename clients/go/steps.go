@@ -23,7 +23,13 @@ const jsonNull = "null"
 // while the worker drains, or inside a strict handler's step or spawn. RunStep then ends the run, as it does if the
 // step's outcome cannot be stored: further calls return the same error, and the worker reports it whatever the handler
 // returns.
+//
+// To try a step again before the handler gets its error, use [RunStepWithRetry].
 func RunStep[T any](ctx context.Context, e *Execution, name string, work func() (T, error)) (result T, err error) {
+	return runStep(ctx, e, name, nil, work)
+}
+
+func runStep[T any](ctx context.Context, e *Execution, name string, policy *stepPolicy, work func() (T, error)) (result T, err error) {
 	if err := checkEntryName(name); err != nil {
 		return result, err
 	}
@@ -32,7 +38,7 @@ func RunStep[T any](ctx context.Context, e *Execution, name string, work func() 
 			return c.end(Permanent(fmt.Errorf("a strict handler cannot call the step %q inside another step or a spawn, "+
 				"because a later run could skip it unnoticed: call it from the handler itself", name)))
 		}
-		stored, err := c.step(ctx, func() (any, error) {
+		stored, err := c.step(ctx, policy, func() (any, error) {
 			value, err := work()
 			// Behind a pointer, a string or a []byte is JSON too.
 			return &value, err
@@ -40,7 +46,12 @@ func RunStep[T any](ctx context.Context, e *Execution, name string, work func() 
 		if err != nil {
 			return err
 		}
-		c.locked(func() { delete(c.latest, subjectOf(c.id)) })
+		c.locked(func() {
+			delete(c.latest, subjectOf(c.id))
+			if c.nested {
+				c.nestedDone = append(c.nestedDone, c)
+			}
+		})
 		// A lost result is null, which decode would give to a string as text.
 		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
 			return nil
@@ -54,11 +65,8 @@ func RunStep[T any](ctx context.Context, e *Execution, name string, work func() 
 	return result, err
 }
 
-// step returns the step's result as JSON.
-func (c *call) step(ctx context.Context, work func() (any, error)) ([]byte, error) {
-	if isSettled(c.entry) {
-		return c.recall()
-	}
+// attempt claims the step, calls its function and stores the outcome. It returns the result as JSON.
+func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) ([]byte, error) {
 	e := c.e
 	release, err := c.admitStep()
 	if err != nil {
@@ -86,9 +94,9 @@ func (c *call) step(ctx context.Context, work func() (any, error)) ([]byte, erro
 	case ctx.Err() != nil:
 		return nil, c.fail(ctx.Err(), false)
 	}
-	value, err := c.perform(work)
+	value, err := c.tryUnderClaim(ctx, t, work)
 	if err != nil {
-		return nil, c.fail(err, false)
+		return nil, err
 	}
 	stored, err := encodeResult(value, maxSmallResultBytes)
 	if err != nil {
@@ -206,19 +214,19 @@ func (f *flow) admitStep() (release func(), err error) {
 	f.workingBeforeDrain += beforeDrain
 	return func() {
 		f.locked(func() { f.working--; f.workingBeforeDrain -= beforeDrain })
-		f.stepEnded.Broadcast()
+		f.changed.Broadcast()
 	}, nil
 }
 
 // handOver ends the run once no step is working, since an earlier error could make the handler cancel those steps. The
 // caller holds the lock.
 func (f *flow) handOver() {
-	stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.stepEnded.Broadcast) })
+	stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.changed.Broadcast) })
 	defer stop()
 	for f.working > 0 && f.e.ctx.Err() == nil {
-		f.stepEnded.Wait()
+		f.changed.Wait()
 	}
-	f.ended = cmp.Or(f.ended, errReleased)
+	f.endLocked(errReleased)
 }
 
 // isInside reports whether one of these functions is on this goroutine's stack.

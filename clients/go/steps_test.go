@@ -65,9 +65,9 @@ func TestAHandledErrorTimeoutOrPanicIsRemembered(t *testing.T) {
 func TestACleanupMakesAFailureFinalOnlyForAStrictHandler(t *testing.T) {
 	for strict, want := range map[bool][]string{true: {"card", "cleanup"}, false: {"card", "cleanup", "card"}} {
 		d := &deployments{isStrict: strict}
-		for range 2 {
+		for runs := 0; runs < 2 && !d.Failure().GetPermanent(); runs++ {
 			err := d.attempt(t.Context(), func() error { return cmp.Or(d.do("card", errDeclined), d.do("cleanup", nil)) })
-			equal(t, err == errDeclined, !strict)
+			equal(t, []bool{err == errDeclined, d.Failure().Permanent}, []bool{!strict, strict})
 		}
 		equal(t, d.effects, want)
 	}

@@ -89,6 +89,28 @@ func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJou
 	return requests
 }
 
+// finalSource returns a step whose final failure the error comes from. It returns "" if there is none, or if the error
+// also comes from a step that the next run calls again, such as a compensation.
+func (r *runFailures) finalSource(err error, reopenedSteps []string) (step string) {
+	sources := map[int]bool{}
+	r.findSources(err, sources)
+	for i, outcome := range r.outcomes {
+		if !sources[i] || outcome.step == "" {
+			continue
+		}
+		if !outcome.isFinal(r.calls, reopenedSteps) {
+			return ""
+		}
+		step = outcome.step
+	}
+	return step
+}
+
+// isFinal reports whether every later run gets this failure again, once the run has made that many calls.
+func (o callOutcome) isFinal(calls int, reopenedSteps []string) bool {
+	return (o.remembered || o.calls < calls) && !slices.Contains(reopenedSteps, o.step)
+}
+
 // findSources adds the indexes of the outcomes from which an error comes. Several steps may have returned the same
 // sentinel. It then stands for the latest of them, or for the latest series of concurrent ones.
 func (r *runFailures) findSources(err error, sources map[int]bool) {
@@ -125,7 +147,7 @@ func subjectOf(id callID) string {
 // final describes a call that will fail again in every later run, or returns "".
 func (l latestFailures) final(calls int, reopenedSteps []string) string {
 	for _, subject := range slices.Sorted(maps.Keys(l)) {
-		if one := l[subject]; (one.remembered || one.calls < calls) && !slices.Contains(reopenedSteps, one.step) {
+		if l[subject].isFinal(calls, reopenedSteps) {
 			return subject
 		}
 	}

@@ -64,6 +64,9 @@ func WaitAny[T any](ctx context.Context, e *Execution, names []string, options .
 	if len(names) == 0 || slices.Contains(names, "") {
 		return "", value, Permanent(invalid("name", "must not be empty"))
 	}
+	if slices.ContainsFunc(names, isSleepSignal) {
+		return "", value, Permanent(invalid("name", "%s is reserved for sleeps; choose another name", sleepSignal))
+	}
 	if len(names) > 1 && !e.hasJournal {
 		return "", value, e.ensureFlow().tooOld("a wait for several signals")
 	}

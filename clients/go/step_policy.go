@@ -1,0 +1,101 @@
+package raftsched
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "raftsched/raftschedv1"
+)
+
+const (
+	maxAttempts       = 10_000
+	maxMultiplier     = 100
+	defaultBackoff    = time.Second
+	defaultMaxBackoff = time.Hour
+	defaultMultiplier = 2
+)
+
+// A stepPolicy is a step's retry policy. It has the defaults and the bounds of a job's.
+type stepPolicy struct {
+	*pb.RetryPolicy
+	initialBackoff, maxBackoff time.Duration
+}
+
+func newStepPolicy(options []Option) (*stepPolicy, error) {
+	request := &pb.CreateJobRequest{Job: &pb.Job{}}
+	for _, option := range options {
+		option(request)
+	}
+	p := &stepPolicy{RetryPolicy: retryPolicy(request), initialBackoff: defaultBackoff}
+	if !proto.Equal(request, &pb.CreateJobRequest{Job: &pb.Job{Retry: p.RetryPolicy}}) {
+		return nil, invalid("policy", "takes only options that set a retry policy, such as Retry, MaxBackoff and NonRetryable")
+	}
+	p.MaxAttempts, p.Multiplier = cmp.Or(p.MaxAttempts, defaultMaxAttempts), cmp.Or(p.Multiplier, defaultMultiplier)
+	if p.InitialBackoff != nil {
+		p.initialBackoff = p.InitialBackoff.AsDuration()
+	}
+	p.maxBackoff = max(p.initialBackoff, defaultMaxBackoff)
+	if p.MaxBackoff != nil {
+		p.maxBackoff = p.MaxBackoff.AsDuration()
+	}
+	return p, p.check()
+}
+
+func (p *stepPolicy) check() error {
+	isNoClass := func(class string) bool { return class == "" || strings.ContainsFunc(class, unicode.IsSpace) }
+	switch elapsed := p.MaxElapsed.AsDuration(); {
+	case p.MaxAttempts > maxAttempts:
+		return invalid("retry.max_attempts", "must be between 1 and %d", maxAttempts)
+	case p.initialBackoff < 0 || p.initialBackoff > longestDelay:
+		return invalid("retry.initial_backoff", "must be between 0 and 30 days")
+	case p.maxBackoff < p.initialBackoff || p.maxBackoff > longestDelay:
+		return invalid("retry.max_backoff", "must be between the initial backoff of %s and 30 days", p.initialBackoff)
+	case !(1 <= p.Multiplier && p.Multiplier <= maxMultiplier):
+		return invalid("retry.multiplier", "must be between 1 and %d", maxMultiplier)
+	case !(0 <= p.Jitter && p.Jitter <= 1):
+		return invalid("retry.jitter", "must be between 0 and 1")
+	case pb.Backoff_name[int32(p.Backoff)] == "":
+		return invalid("retry.backoff", "must be EXPONENTIAL, FIXED or LINEAR")
+	case p.Backoff > pb.Backoff_BACKOFF_EXPONENTIAL && p.Multiplier != defaultMultiplier:
+		return invalid("retry.multiplier", "applies only to EXPONENTIAL; leave it unset")
+	case p.MaxElapsed != nil && (elapsed < time.Millisecond || elapsed > year):
+		return invalid("retry.max_elapsed", "must be between 1 ms and a year")
+	case slices.ContainsFunc(p.NonRetryableErrors, isNoClass):
+		return invalid("retry.non_retryable_errors", "must list classes without blanks, such as shop.CardDeclined")
+	}
+	return nil
+}
+
+// pauseAfter returns the pause after a failed try, and whether another try follows. The try is included in failedTries,
+// and the first one began the elapsed time ago.
+func (p *stepPolicy) pauseAfter(failure *pb.Failure, failedTries uint32, elapsed time.Duration) (time.Duration, bool) {
+	matches := func(class string) bool {
+		return class == failure.ErrorClass || slices.Contains(failure.ErrorBases, class)
+	}
+	if failure.Permanent || failedTries >= p.MaxAttempts || slices.ContainsFunc(p.NonRetryableErrors, matches) {
+		return 0, false
+	}
+	pause := cmp.Or(time.Duration(failure.RetryAfterMs)*time.Millisecond, p.backoff(failedTries))
+	return pause, p.MaxElapsed == nil || elapsed+pause <= p.MaxElapsed.AsDuration()
+}
+
+func (p *stepPolicy) backoff(failedTries uint32) time.Duration {
+	growth := 1.0
+	switch p.Backoff {
+	case pb.Backoff_BACKOFF_FIXED:
+	case pb.Backoff_BACKOFF_LINEAR:
+		growth = float64(failedTries)
+	default:
+		// An infinite growth would turn a backoff of zero into NaN.
+		growth = min(math.Pow(p.Multiplier, float64(failedTries-1)), math.MaxFloat64)
+	}
+	full := min(float64(p.initialBackoff)*growth, float64(p.maxBackoff))
+	return time.Duration(full * (1 - p.Jitter*rand.Float64()))
+}

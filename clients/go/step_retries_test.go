@@ -1,0 +1,268 @@
+package raftsched
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	pb "raftsched/raftschedv1"
+)
+
+func (s *script) retry(name string, work func() error, policy ...Option) error {
+	_, err := RunStepWithRetry(s.ctx, s.Execution, name, func() (any, error) {
+		s.effects = append(s.effects, name)
+		return nil, work()
+	}, policy...)
+	return err
+}
+
+// failing returns a function that returns these errors, one for each call, and then nil.
+func failing(errs ...error) func() error {
+	return func() (err error) {
+		if len(errs) > 0 {
+			err, errs = errs[0], errs[1:]
+		}
+		return err
+	}
+}
+
+func alwaysDown() error { return io.EOF }
+
+func withPolicy(policy *pb.RetryPolicy) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Retry = policy }
+}
+
+// beside runs the code while another step is in progress.
+func (s *script) beside(code func() error) error {
+	done, ended := make(chan struct{}), make(chan error)
+	go func() { ended <- s.step("other", func() error { <-done; return nil }) }()
+	synctest.Wait()
+	time.AfterFunc(time.Minute, func() { close(done) })
+	return cmp.Or(code(), <-ended)
+}
+
+func TestAStepIsRetriedBeforeItsCompensationAndAReplayTriesItOnceMore(t *testing.T) {
+	for _, strict := range []bool{true, false} {
+		card, mail := failing(io.EOF, Snooze(0), RetryAfter(io.EOF, 0)), failing(io.EOF, io.EOF, io.EOF)
+		f := startFlow(t, strict, func(ctx context.Context, f *liveFlow) error {
+			if err := f.retry("card", card, Retry(3, 10*time.Millisecond)); err != nil {
+				return cmp.Or(f.do("undo", nil), err)
+			}
+			return f.retry("mail", mail, Retry(2, 0))
+		})
+		f.replayAfter("errors.errorString")
+		f.replayAfter("errors.errorString")
+		f.succeedsWith("card", "card", "card", "card", "mail", "mail", "mail", "mail")
+	}
+}
+
+func TestThePolicySetsThePausesAndTheLastErrorIsPermanent(t *testing.T) {
+	const s = time.Second
+	for _, c := range []struct {
+		policy []Option
+		err    error
+		pauses []time.Duration
+	}{
+		{nil, io.EOF, []time.Duration{s, 2 * s}},
+		{[]Option{Retry(4, 2*s), MaxBackoff(5 * s)}, io.EOF, []time.Duration{2 * s, 4 * s, 5 * s}},
+		{[]Option{Retry(3, 2*time.Hour)}, io.EOF, []time.Duration{2 * time.Hour, 2 * time.Hour}},
+		{[]Option{Retry(3, 0)}, io.EOF, []time.Duration{0, 0}},
+		{[]Option{withPolicy(&pb.RetryPolicy{Backoff: pb.Backoff_BACKOFF_FIXED})}, io.EOF, []time.Duration{s, s}},
+		{[]Option{withPolicy(&pb.RetryPolicy{Backoff: pb.Backoff_BACKOFF_LINEAR, MaxAttempts: 4})}, io.EOF, []time.Duration{s, 2 * s, 3 * s}},
+		{[]Option{withPolicy(&pb.RetryPolicy{MaxElapsed: durationpb.New(6 * time.Minute)}), Retry(9, time.Minute)}, io.EOF, []time.Duration{60 * s, 120 * s}},
+		{nil, RetryAfter(io.EOF, time.Minute), []time.Duration{time.Minute, time.Minute}},
+		{nil, Permanent(io.EOF), nil},
+		{[]Option{NonRetryable("raftsched.codeError")}, errors.Join(&ChildError{&pb.Child{}}, io.EOF, codeError{51}), nil},
+	} {
+		d := &deployments{isStrict: true}
+		err := d.resume(t.Context(), func() error {
+			return fmt.Errorf("wrapped: %w", d.retry("card", func() error { return c.err }, c.policy...))
+		})
+		equal(t, sleeps(d.Journal()), c.pauses)
+		equal(t, []any{errors.Is(err, io.EOF), d.Failure().Permanent, len(d.effects)}, []any{true, true, len(c.pauses) + 1})
+	}
+}
+
+func TestABackoffStaysWithinItsJitterAtAnyTry(t *testing.T) {
+	policy := must(newStepPolicy([]Option{withPolicy(&pb.RetryPolicy{Jitter: 0.5})}))
+	first, second := policy.backoff(maxAttempts), policy.backoff(maxAttempts)
+	equal(t, first != second && min(first, second) >= time.Hour/2 && max(first, second) <= time.Hour, true)
+	equal(t, must(newStepPolicy([]Option{Retry(2, 0)})).backoff(maxAttempts), 0)
+}
+
+func TestAnInvalidPolicyNamesItsField(t *testing.T) {
+	for field, option := range map[string]Option{
+		"policy":                     Jitter(time.Second),
+		"retry.max_attempts":         Retry(10_001, 0),
+		"retry.initial_backoff":      Retry(2, -1),
+		"retry.max_backoff":          MaxBackoff(time.Millisecond),
+		"retry.multiplier":           withPolicy(&pb.RetryPolicy{Multiplier: 0.5}),
+		"retry.jitter":               withPolicy(&pb.RetryPolicy{Jitter: 2}),
+		"retry.backoff":              withPolicy(&pb.RetryPolicy{Backoff: 9}),
+		"retry.max_elapsed":          withPolicy(&pb.RetryPolicy{MaxElapsed: durationpb.New(0)}),
+		"retry.non_retryable_errors": NonRetryable("card declined"),
+	} {
+		d := &deployments{}
+		err := d.attempt(t.Context(), func() error { return d.retry("card", alwaysDown, option) })
+		equal(t, []any{as[*Error](err).Field, d.Failure().Permanent, len(d.effects)}, []any{field, true, 0})
+	}
+}
+
+func TestTheJournalDecidesIfTheCodeLosesOrGainsAPolicy(t *testing.T) {
+	ctx, lost, gained := t.Context(), &deployments{isStrict: true}, &deployments{isStrict: true}
+	equal(t, lost.attempt(ctx, func() error { return lost.retry("card", alwaysDown) }), ErrSuspended)
+	equal(t, lost.attempt(ctx, func() error { return lost.do("card", nil) }), nil)
+	equal(t, lost.effects, []string{"card", "card"})
+
+	gained.attempt(ctx, func() error { gained.do("card", errDeclined); return gained.do("invoice", io.EOF) })
+	equal(t, gained.attempt(ctx, func() error {
+		equal(t, errors.Is(gained.retry("card", failing()), errDeclined), true)
+		return gained.do("invoice", nil)
+	}), nil)
+	equal(t, gained.effects, []string{"card", "invoice", "invoice"})
+}
+
+func TestEachCallOfAStepHasItsOwnTries(t *testing.T) {
+	d := &deployments{isStrict: true}
+	equal(t, d.resume(t.Context(), func() error {
+		d.retry("card", func() error { panic("no") }, Retry(2, time.Second))
+		d.retry("card", alwaysDown, Retry(3, time.Minute))
+		return nil
+	}), nil)
+	equal(t, sleeps(d.Journal()), []time.Duration{time.Second, time.Minute, 2 * time.Minute})
+	equal(t, []any{len(d.effects), d.Journal()[0].Error.ErrorClass}, []any{5, "panic"})
+}
+
+func TestASnoozeOfARetriedStepEndsTheRunAndUsesNoTry(t *testing.T) {
+	d, card := &deployments{isStrict: true}, failing(Snooze(time.Minute))
+	code := func() error {
+		if d.retry("card", card, Retry(1, 0)) != nil {
+			d.do("undo", nil)
+		}
+		return nil
+	}
+	d.attempt(t.Context(), code)
+	equal(t, []any{d.Failure().Snooze, d.Failure().RetryAfterMs, d.Journal()[0].Outcome}, []any{true, int64(60_000), entryPending})
+	equal(t, d.attempt(t.Context(), code), nil)
+	equal(t, d.effects, []string{"card", "card"})
+}
+
+func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
+	for _, around := range []func(*deployments, func() error) error{
+		(*deployments).beside,
+		func(d *deployments, code func() error) error { return d.step("outer", code) },
+		func(d *deployments, code func() error) error { d.grace = time.Hour; d.Drain(); return code() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d, began := &deployments{}, time.Now()
+			card := failing(io.EOF, Snooze(time.Hour), io.EOF, errDeclined)
+			err := d.attempt(t.Context(), func() error { return around(d, func() error { return d.retry("card", card) }) })
+			equal(t, []any{errors.Is(err, errDeclined), d.Failure().Permanent}, []any{true, true})
+			equal(t, time.Since(began), time.Hour+3*time.Second)
+			last := d.Journal()[len(d.Journal())-1]
+			equal(t, []any{last.Name, last.Repeat, last.Error.Message}, []any{"card", uint32(0), errDeclined.Error()})
+		})
+	}
+}
+
+func TestAnotherTryGetsTheResultsOfItsInnerSteps(t *testing.T) {
+	d, second := &deployments{}, failing(io.EOF)
+	equal(t, d.attempt(t.Context(), func() error {
+		return d.retry("outer", func() error { return cmp.Or(d.do("first", nil), d.step("second", second)) }, Retry(2, 0))
+	}), nil)
+	equal(t, d.effects, []string{"outer", "first", "second", "outer", "second"})
+}
+
+func TestADrainOrAStopEndsAPauseInPlace(t *testing.T) {
+	for _, c := range []struct {
+		nested, drains bool
+		lasts          time.Duration
+	}{{false, true, time.Minute}, {true, true, time.Second}, {false, false, time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, stop := context.WithCancelCause(t.Context())
+			defer stop(nil)
+			d, began, around := &deployments{}, time.Now(), (*deployments).beside
+			interrupt, want := func() { stop(ErrLeaseLost) }, ErrLeaseLost
+			if c.drains {
+				interrupt, want = d.Drain, errReleased
+			}
+			if c.nested {
+				around = func(d *deployments, code func() error) error { return d.step("outer", code) }
+			}
+			time.AfterFunc(time.Second, interrupt)
+			equal(t, d.attempt(ctx, func() error {
+				return around(d, func() error {
+					defer func() { equal(t, time.Since(began), c.lasts) }()
+					return d.retry("card", alwaysDown, Retry(2, time.Hour))
+				})
+			}), want)
+			equal(t, []any{len(d.effects), d.Journal()[1].Outcome}, []any{2, entryPending})
+		})
+	}
+}
+
+func TestTheHandlersOwnTimeoutEndsTheTries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deployments{}
+		err := d.attempt(t.Context(), func() error {
+			limited, cancel := context.WithTimeout(d.ctx, time.Second)
+			defer cancel()
+			return d.beside(func() error {
+				_, err := RunStepWithRetry(limited, d.Execution, "card", func() (int, error) { return 0, io.EOF }, Retry(2, time.Hour))
+				return err
+			})
+		})
+		equal(t, []any{errors.Is(err, context.DeadlineExceeded), d.Failure().Permanent}, []any{true, false})
+	})
+}
+
+func TestAStepThatBeginsDuringAPauseGetsTheSuspension(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ended := &deployments{isStrict: true}, make(chan error)
+		d.attempt(t.Context(), func() error {
+			// The error's text is read just after the decision to sleep, and before the sleep is checked.
+			late := hookedError(func() {
+				if d.ensureFlow().pausing != nil && len(d.effects) == 1 {
+					d.effects = append(d.effects, "begins")
+					go func() { ended <- d.do("late", nil) }()
+					synctest.Wait()
+				}
+			})
+			equal(t, d.retry("card", failing(late)), ErrSuspended)
+			equal(t, <-ended, ErrSuspended)
+			return nil
+		})
+		equal(t, d.effects, []string{"card", "begins"})
+	})
+}
+
+type hookedError func()
+
+func (hook hookedError) Error() string { hook(); return "down" }
+
+func TestAStrictHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
+	long := WithClass(errors.New(strings.Repeat("x", 5000)), "bank.Down")
+	for _, c := range []struct {
+		strict, final bool
+		then          func(d *deployments, err error) error
+	}{
+		{true, true, func(d *deployments, err error) error { d.do("undo", nil); return fmt.Errorf("pay: %w", err) }},
+		{true, false, func(d *deployments, err error) error { return err }},
+		{true, false, func(d *deployments, err error) error { return errors.Join(err, d.do("undo", io.EOF)) }},
+		{false, false, func(d *deployments, err error) error { d.do("undo", nil); return err }},
+	} {
+		d := &deployments{isStrict: c.strict}
+		d.attempt(t.Context(), func() error { return c.then(d, d.do("card", long)) })
+		failure := d.Failure()
+		equal(t, []any{failure.Permanent, strings.Contains(failure.Error, "RunStepWithRetry")}, []any{c.final, c.final})
+		equal(t, failure.ErrorClass, "bank.Down")
+	}
+}
