@@ -422,7 +422,7 @@ func (f *flow) finalError(err error, step string) error {
 		return err
 	}
 	advice := fmt.Sprintf(" (this error of the step %q is final, because the handler went on after it; "+
-		"RunStepWithRetry retries a step before the handler sees its error)", step)
+		"give the step a retry policy, with RunStepWithRetry, to retry it before the handler sees its error)", step)
 	// The verb wraps the error without repeating its text, which is shortened to leave room for the advice.
 	return Permanent(fmt.Errorf("%s%s%.0w", truncate(failure.Error, maxErrorBytes-len(advice)), advice, err))
 }

@@ -30,12 +30,14 @@ var (
 )
 
 type action struct {
-	Do, Name, ID     string
-	Names            []string
-	Body, Otherwise  []action
-	Ms               int
-	Fast, Allow, Any bool
+	Do, Name, ID            string
+	Names                   []string
+	Body, Otherwise         []action
+	Ms, Tries               int
+	Fast, Allow, Any, Until bool
 }
+
+func (a action) duration() time.Duration { return time.Duration(a.Ms) * time.Millisecond }
 
 // A run is one run of a script, or one of its parallel branches.
 type run struct {
@@ -126,12 +128,12 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 	case "ask":
 		return r.note(r.answer(a.ID))
 	case "step":
-		return r.note(raftsched.RunStep(ctx, r.e, a.Name, func() (string, error) {
-			if err := (&run{e: r.e, flow: r.flow}).run(ctx, a.Body); err != nil {
-				return "", err
-			}
-			return r.answer(a.ID)
-		}))
+		return r.note(r.step(ctx, a))
+	case "sleep":
+		if a.Until {
+			return r.e.SleepUntil(ctx, time.Now().Add(a.duration()))
+		}
+		return r.e.Sleep(ctx, a.duration())
 	case "spawn":
 		task := raftsched.NewTask[string, []string](r.e.Handler, raftsched.Queue(r.e.Queue), raftsched.Retry(20, time.Second))
 		r.children, err = task.Spawn(ctx, r.e, a.Name, a.Names)
@@ -168,6 +170,19 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 	return err
 }
 
+func (r *run) step(ctx context.Context, a action) (string, error) {
+	work := func() (string, error) {
+		if err := (&run{e: r.e, flow: r.flow}).run(ctx, a.Body); err != nil {
+			return "", err
+		}
+		return r.answer(a.ID)
+	}
+	if a.Tries == 0 {
+		return raftsched.RunStep(ctx, r.e, a.Name, work)
+	}
+	return raftsched.RunStepWithRetry(ctx, r.e, a.Name, work, raftsched.Retry(uint32(a.Tries), a.duration()))
+}
+
 func (r *run) branch(ctx context.Context, a action, holds bool) error {
 	if holds {
 		return r.run(ctx, a.Body)
@@ -178,7 +193,7 @@ func (r *run) branch(ctx context.Context, a action, holds bool) error {
 func (r *run) wait(ctx context.Context, a action) (string, error) {
 	var options []raftsched.WaitOption
 	if a.Ms > 0 {
-		options = append(options, raftsched.WaitTimeout(time.Duration(a.Ms)*time.Millisecond))
+		options = append(options, raftsched.WaitTimeout(a.duration()))
 	}
 	if a.Fast {
 		options = append(options, raftsched.FailFast())
