@@ -57,7 +57,9 @@ type Execution struct {
 	hasJournal, hasEntries bool
 	// smallResult means that the cluster is below level 5, and stores no large results.
 	smallResult bool
-	strict      bool
+	// smallSteps means that the cluster is below level 8, and stores no large results of steps.
+	smallSteps bool
+	strict     bool
 	// grace is the grace time of a run that starts at most once, and otherwise 0.
 	grace time.Duration
 }

@@ -160,7 +160,7 @@ func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
 	f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
 		text, _ := RunStep(ctx, f.Execution, "large", func() (string, error) {
 			f.effects = append(f.effects, "large")
-			return strings.Repeat("a", maxSmallResultBytes), nil
+			return strings.Repeat("a", maxStepBytes), nil
 		})
 		equal(t, text, "")
 		return nil

@@ -136,6 +136,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			client:       s.client,
 			draining:     s.drainBegun,
 			smallResult:  !message.AllowsLargeResults,
+			smallSteps:   !message.AllowsLargeSteps,
 			hasJournal:   message.HasJournals,
 			hasEntries:   message.JournalEntries[id] > 0,
 

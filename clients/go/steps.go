@@ -98,7 +98,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 	if err != nil {
 		return nil, err
 	}
-	stored, err := encodeResult(value, maxSmallResultBytes)
+	stored, err := encodeResult(value, e.stepLimit())
 	if err != nil {
 		record := recordError(err, false, e.client.config.tokens)
 		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
@@ -177,6 +177,14 @@ func (c *call) resultLost(why error) error {
 }
 
 func (c *call) stepKey() string { return c.e.stepKeyPrefix() + c.id.name }
+
+// stepLimit returns how many bytes a step's result may have under this lease.
+func (e *Execution) stepLimit() int {
+	if e.smallSteps {
+		return maxSmallResultBytes
+	}
+	return maxStepBytes
+}
 
 func (e *Execution) stepKeyPrefix() string { return e.IdempotencyKey() + "/step/" }
 

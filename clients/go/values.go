@@ -14,7 +14,8 @@ import (
 const (
 	maxPayloadBytes = 4 << 20
 	maxResultBytes  = 4 << 20
-	// The limit for steps and dedup keys, and for all results below cluster level 5.
+	maxStepBytes    = 1 << 20
+	// The limit for dedup keys, for steps below cluster level 8, and for all results below level 5.
 	maxSmallResultBytes = 64 << 10
 )
 

@@ -126,6 +126,17 @@ async def test_without_a_journal_only_the_calls_of_0_4_0_work(
 
 
 @pytest.mark.suite("sdks")
+@rule("J1", "J4")
+async def test_the_largest_results_of_steps_reach_a_later_run(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        flow = await world.start("strict", together("a", "b"), step("c"), GO, a=["large"], b=["large"], c=["large"])
+        await flow.wake("go")
+        notes = [(len(note), set(note)) for note in await flow.notes()]
+        assert notes == [((1 << 20) - 2, {"x"})] * 3 + [(2, set("go"))]
+        assert sorted(flow.asked) == ["a", "b", "c"]
+
+
+@pytest.mark.suite("sdks")
 @rule("J3", "J4", "J5")
 async def test_only_a_steps_own_error_leads_to_its_fallback(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter) as worker:

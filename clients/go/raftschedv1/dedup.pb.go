@@ -322,7 +322,7 @@ type CompleteRequest struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Key       string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Token     uint64                 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Up to 64 KiB.
+	// Up to 64 KiB. From cluster level 8 on, up to 1 MiB if `step` is set.
 	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
 	// Set exactly if the claim has set it. Since 0.5.0.
 	Step *StepCall `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`

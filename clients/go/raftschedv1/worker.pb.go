@@ -1411,8 +1411,10 @@ type LeaseBatch struct {
 	KeepsLongOutput bool `protobuf:"varint,21,opt,name=keeps_long_output,json=keepsLongOutput,proto3" json:"keeps_long_output,omitempty"`
 	// True if the cluster understands ClaimStarts and Failure.cancels, as from cluster level 6 on. Since 0.6.0.
 	AllowsStartClaims bool `protobuf:"varint,22,opt,name=allows_start_claims,json=allowsStartClaims,proto3" json:"allows_start_claims,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// True if a step's result may have 1 MiB, as from cluster level 8 on. Otherwise the limit is 64 KiB. Since 1.0.0.
+	AllowsLargeSteps bool `protobuf:"varint,23,opt,name=allows_large_steps,json=allowsLargeSteps,proto3" json:"allows_large_steps,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1581,6 +1583,13 @@ func (x *LeaseBatch) GetKeepsLongOutput() bool {
 func (x *LeaseBatch) GetAllowsStartClaims() bool {
 	if x != nil {
 		return x.AllowsStartClaims
+	}
+	return false
+}
+
+func (x *LeaseBatch) GetAllowsLargeSteps() bool {
+	if x != nil {
+		return x.AllowsLargeSteps
 	}
 	return false
 }
@@ -3608,7 +3617,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
 	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
-	"\x06_slots\"\xe4\a\n" +
+	"\x06_slots\"\x92\b\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -3632,7 +3641,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x12\x1b\n" +
 	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x12*\n" +
 	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x12.\n" +
-	"\x13allows_start_claims\x18\x16 \x01(\bR\x11allowsStartClaims\x1aY\n" +
+	"\x13allows_start_claims\x18\x16 \x01(\bR\x11allowsStartClaims\x12,\n" +
+	"\x12allows_large_steps\x18\x17 \x01(\bR\x10allowsLargeSteps\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +

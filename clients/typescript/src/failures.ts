@@ -20,7 +20,7 @@ export class ResultTooLarge extends PermanentError {
 export class RetryAfter extends Error {
   constructor(
     readonly delayMs: number,
-    message = `to be tried again in ${delayMs} ms`,
+    message = `the handler asked for a retry after ${delayMs} ms`,
     options?: ErrorOptions,
   ) {
     super(message, options);

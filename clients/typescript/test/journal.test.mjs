@@ -234,7 +234,7 @@ test("a run that leaves its journal fails or warns, unless it says so", async ()
 });
 
 test("a result that cannot be stored or decoded is not mistaken for the step's failure", async () => {
-  for (const [value, decode] of [[1n], ["x".repeat(70_000)], [1, json(assert.fail)]]) {
+  for (const [value, decode] of [[1n], ["x".repeat(1 << 20)], [1, json(assert.fail)]]) {
     const { run } = execution(false);
     let effects = 0;
     const code = (x) => x.step("a", () => ++effects && value, decode).catch(() => "fallback");

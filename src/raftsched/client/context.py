@@ -379,7 +379,7 @@ class Context:
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function, and remembers its result under `name`. Later runs of the handler only get that result.
 
-        The result is stored as JSON of up to 64 KiB, and has the type of the function's return annotation. Without an
+        The result is stored as JSON of up to 1 MiB, and has the type of the function's return annotation. Without an
         annotation, it keeps its own type in a strict handler, and otherwise becomes plain JSON. A result that cannot be
         stored fails the execution permanently, and a replay continues with None.
 

@@ -20,7 +20,7 @@ class RetryAfter(Exception):
     def __init__(self, delay: timedelta | float, reason: str = "") -> None:
         """`delay` is a timedelta or a number of seconds, from 0 to 30 days. Raises ValueError outside that range."""
         self.delay = checked_delay(delay)
-        super().__init__(reason or f"to be tried again in {self.delay}")
+        super().__init__(reason or f"the handler asked for a retry after {self.delay}")
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _reduced(self)

@@ -735,6 +735,7 @@ class WorkerStream:
         batch.allows_large_results = self._reports.allows_large_results
         batch.keeps_long_output = self._reports.keeps_long_output
         batch.allows_start_claims = self._reports.allows_start_claims
+        batch.allows_large_steps = self._reports.allows_large_steps
         batch.is_pooled = is_pooled
         now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.

@@ -219,6 +219,7 @@ DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retrie
 DISCARDS_BEYOND_GAPS = 8  # A removed schedule's dead letters are discarded even if retention has removed its last run.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
 FINISHED_SLEEPS = 8  # A sleep that is over is DONE in the journal, so that a replay does not sleep again.
+LARGE_STEPS = 8  # A step's result may have 1 MiB.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

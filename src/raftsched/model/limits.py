@@ -229,6 +229,7 @@ TIMED_OUT_WAITS_MAX = 1_000
 JOURNAL_MAX_ENTRIES = 1_000_000
 JOURNAL_WARNING_MAX_LENGTH = 1_000
 PATCH_NAME_MAX_LENGTH = 150
+STEP_RESULT_MAX_BYTES = 1024 * 1024
 STEP_ERROR_DETAILS_MAX_BYTES = 16 * 1024
 # The steps, and the spawns, that one AmendJournal names.
 UNHANDLED_AT_ONCE = 1_000
@@ -239,6 +240,11 @@ SIGNAL_MAX_BYTES = 64 * 1024
 
 def payload_max_bytes(level: int) -> int:
     return PAYLOAD_MAX_BYTES if level >= levels.LARGE_VALUES else SMALL_PAYLOAD_MAX_BYTES
+
+
+def completion_max_bytes(level: int, *, is_step: bool) -> int:
+    """Returns the limit for the result with which a dedup key or a step is completed."""
+    return STEP_RESULT_MAX_BYTES if is_step and level >= levels.LARGE_STEPS else SMALL_RESULT_MAX_BYTES
 
 
 def result_max_bytes(level: int) -> int:

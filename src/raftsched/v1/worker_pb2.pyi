@@ -211,7 +211,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ..., slots: _Optional[int] = ..., pool_total: _Optional[int] = ..., pool_prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output", "allows_start_claims")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output", "allows_start_claims", "allows_large_steps")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -246,6 +246,7 @@ class LeaseBatch(_message.Message):
     IS_POOLED_FIELD_NUMBER: _ClassVar[int]
     KEEPS_LONG_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_START_CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_LARGE_STEPS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -266,7 +267,8 @@ class LeaseBatch(_message.Message):
     is_pooled: bool
     keeps_long_output: bool
     allows_start_claims: bool
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ..., allows_start_claims: bool = ...) -> None: ...
+    allows_large_steps: bool
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ..., allows_start_claims: bool = ..., allows_large_steps: bool = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")

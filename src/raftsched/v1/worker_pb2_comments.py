@@ -68,6 +68,7 @@ COMMENTS = {
     'raftsched.v1.LeaseBatch.is_pooled': 'True if the batch has used Credit.pool_total. Since 0.6.0.',
     'raftsched.v1.LeaseBatch.keeps_long_output': 'True if the cluster stores all fields of a Note, and up to 1 MiB of output, as from cluster level 6 on. Otherwise send only `output`, and no checkpoints. Since 0.6.0.',
     'raftsched.v1.LeaseBatch.allows_start_claims': 'True if the cluster understands ClaimStarts and Failure.cancels, as from cluster level 6 on. Since 0.6.0.',
+    'raftsched.v1.LeaseBatch.allows_large_steps': "True if a step's result may have 1 MiB, as from cluster level 8 on. Otherwise the limit is 64 KiB. Since 1.0.0.",
     'raftsched.v1.TraceContext': 'The W3C trace context of the call that led to some executions of a batch.',
     'raftsched.v1.TraceContext.is_link': 'True for a recurring job: start a new trace and link it to the call. If false, make the attempt a child span of the call.',
     'raftsched.v1.Receipt': 'Confirms that the LeaseBatch with this token has arrived.',

@@ -102,7 +102,9 @@ func (r *run) answer(id string) (string, error) {
 	case "end":
 		return "", errEnded
 	case "huge":
-		return strings.Repeat("x", 100_000), nil
+		return strings.Repeat("x", 1<<20-1), nil
+	case "large":
+		return strings.Repeat("x", 1<<20-2), nil
 	}
 	return answer, nil
 }

@@ -23,6 +23,7 @@ actions as JSON. It returns the strings that these have noted, without empty one
 | declined | raises an error of the application's own class |
 | down, snooze | fails or snoozes, and asks for an immediate retry, as with `RetryAfter(0)` |
 | broken, refused | fails permanently, with that word |
+| large | stands for the largest value that a step can store |
 | huge | stands for a value that no step can store |
 | end | ends early, with the only note "ended early" |
 | drain ANSWER | waits until the worker is draining, and then takes that answer |
@@ -52,6 +53,8 @@ from raftsched.client import (
     Worker,
 )
 
+# As JSON, the text has two more bytes.
+SIZES = {"large": (1 << 20) - 2, "huge": (1 << 20) - 1}
 MAX_ATTEMPTS = 20
 Ask = Callable[[str], Awaitable[str]]
 
@@ -90,7 +93,7 @@ class Run:
                 raise PermanentError(answer)
             case "end":
                 raise Ended
-        return "x" * 100_000 if answer == "huge" else answer
+        return "x" * SIZES[answer] if answer in SIZES else answer
 
     async def run(self, script: list[dict]) -> list[str]:
         for action in script:

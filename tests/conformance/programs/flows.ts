@@ -56,7 +56,8 @@ class Run {
     if (answer === "snooze") throw new Snooze(0);
     if (answer === "broken" || answer === "refused") throw new PermanentError(answer);
     if (answer === "end") throw new Ended();
-    return answer === "huge" ? "x".repeat(100_000) : answer;
+    if (answer === "large") return "x".repeat((1 << 20) - 2);
+    return answer === "huge" ? "x".repeat((1 << 20) - 1) : answer;
   }
 
   async run(script: Action[] = []): Promise<string[]> {

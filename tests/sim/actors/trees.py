@@ -149,8 +149,11 @@ class TreeWorker(SimWorker):
             entry.outcome, entry.value = child_pb2.JOURNAL_OUTCOME_DONE, response.result
         elif response.claimed and self._rng.random() < 0.6:
             entry.outcome = child_pb2.JOURNAL_OUTCOME_DONE
-            entry.value = completion.result = b"%d" % leased.token
+            is_large = leased.allows_large_steps and leased.has_journal and leased.execution % 7 == 0
+            entry.value = completion.result = (b"%d" % leased.token).ljust(70_000 * is_large)
             response = yield completion
+            if is_large:
+                self._ledger.count("large results of steps")
         elif response.claimed and leased.has_journal:
             entry.outcome = child_pb2.JOURNAL_OUTCOME_FAILED
             entry.error.message = completion.step.error.message = f"declined under {leased.token}"

@@ -222,7 +222,7 @@ def test_every_run_gets_the_child_that_failed_first(flow: Flow) -> None:
 
 def test_a_lost_result_never_repeats_its_step(flow: Flow) -> None:
     def large() -> str:
-        return flow.act("a") * 70_000
+        return flow.act("a") * (1 << 20)
 
     assert "has taken effect, but its result is lost" in flow.start(lambda ctx: ctx.step("a", large)).error
     assert (flow.replay().state, flow.effects) == ("SUCCEEDED", ["a"])

@@ -41,6 +41,7 @@ export interface RunSettings {
   /** Whether the cluster keeps a journal under this lease, and whether earlier runs have written to it. */
   readonly hasJournal: boolean;
   readonly hasEntries: boolean;
+  readonly allowsLargeSteps: boolean;
   log(text: string): void;
 }
 

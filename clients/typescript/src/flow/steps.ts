@@ -4,7 +4,7 @@ import { isUint8Array } from "node:util/types";
 import { isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
 import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
-import { type Decoder, decodeStored, encodeResult, json } from "../values.js";
+import { type Decoder, decodeStored, encodeResult, json, MAX_SMALL_RESULT_BYTES, MAX_STEP_BYTES } from "../values.js";
 import { isWithin, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
 import { checkName, outcomeOfRefusal, type Run } from "./run.js";
@@ -125,7 +125,8 @@ export class Steps {
     const value = await this.#work(step).catch((thrown) => this.#fail(step, thrown));
     let result: Uint8Array;
     try {
-      result = encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json()).data;
+      const maxBytes = this.run.settings.allowsLargeSteps ? MAX_STEP_BYTES : MAX_SMALL_RESULT_BYTES;
+      result = encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json(), maxBytes).data;
     } catch (error) {
       (error as Error).message += ` (in the step "${step.name}"; after a replay, its result is null)`;
       if (this.run.settings.hasJournal) await this.#complete(step, { error: storeError(error), resultLost: true });

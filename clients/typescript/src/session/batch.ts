@@ -34,6 +34,7 @@ export class Batch {
     | "hasJournals"
     | "journalEntries"
     | "allowsLargeResults"
+    | "allowsLargeSteps"
     | "keepsLongOutput"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;

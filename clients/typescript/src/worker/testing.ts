@@ -133,6 +133,7 @@ function runOf(
     cluster: backend,
     strict: options.strict ?? !!handlers?.byName.get(handler)?.strict,
     hasJournal: true,
+    allowsLargeSteps: true,
     hasEntries: !!options.journal?.length,
     log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),
   });

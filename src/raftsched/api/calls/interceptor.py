@@ -42,7 +42,7 @@ from raftsched.model.errors import (
     RaftschedError,
     TooManyRequests,
 )
-from raftsched.model.limits import PAYLOAD_MAX_BYTES
+from raftsched.model.limits import PAYLOAD_MAX_BYTES, STEP_RESULT_MAX_BYTES
 
 # The access log has one line per failed call and, at DEBUG, per successful call. It has its own logger, so that
 # operators can change its level or destination.
@@ -68,6 +68,7 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.ApplyService/SyncSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ApplyService/ReportSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ChildService/SpawnChildren": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.DedupService/Complete": STEP_RESULT_MAX_BYTES + MAX_OTHER_REQUEST_BYTES,
     "/raftsched.v1.DedupService/WriteKeys": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/BulkCreateJobs": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/CreateJob": MAX_JOB_REQUEST_BYTES,

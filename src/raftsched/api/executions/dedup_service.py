@@ -136,6 +136,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             or (level < levels.AT_MOST_ONCE and any(claim.starts_attempt for claim in claims))
             or (level < levels.KEY_PUTS_AND_READS and any(claim.read_only for claim in claims))
             or (level < levels.KEY_PUTS_AND_READS and any(one.HasField("put") for one in completions))
+            or (level < levels.LARGE_STEPS and any(map(_is_large_step, completions)))
         ):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         return self._gate.core.machine.level
@@ -235,11 +236,9 @@ def _complete_command(
     namespace = _checked_namespace(request.namespace)
     key, token, result = request.key, request.token, request.result
     _check_key(key)
-    if len(result) > limits.SMALL_RESULT_MAX_BYTES:
+    if len(result) > (limit := limits.completion_max_bytes(level, is_step=request.HasField("step"))):
         raise InvalidField(
-            f"{len(result):,} bytes are too many; at most {limits.SMALL_RESULT_MAX_BYTES:,} are allowed",
-            field="result",
-            limit=str(limits.SMALL_RESULT_MAX_BYTES),
+            f"{len(result):,} bytes are too many; at most {limit:,} are allowed", field="result", limit=str(limit)
         )
     if request.HasField("put"):
         levels.require(levels.KEY_PUTS_AND_READS, level, field="put")
@@ -250,6 +249,10 @@ def _complete_command(
         validate.check_id(step.execution_id, "step.execution_id")
         check_error(step.error)
     return make(namespace=namespace, key=key, token=token, result=result, step=step)
+
+
+def _is_large_step(completion: dedup_pb2.CompleteRequest) -> bool:
+    return completion.HasField("step") and len(completion.result) > limits.SMALL_RESULT_MAX_BYTES
 
 
 def _put_of(request: dedup_pb2.CompleteRequest, namespace: str) -> command_pb2.KeyPut:

@@ -10,12 +10,13 @@ from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals, signal_rows
 from raftsched.store.executions.replays import keeps_payload
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
+from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT, JournalEntry
 from raftsched.v1.explain_pb2 import Explanation
 
 _MISMATCH_CLASS = "raftsched.JournalMismatch"
 # How many of the newest entries are searched for a wait that has missed its signal.
 _RECENT_ENTRIES = 200
+_RECENT_BYTES = 16 * 1024 * 1024
 _AFRESH = "replay it afresh (`--afresh`), which repeats all its steps and children"
 
 
@@ -44,8 +45,13 @@ def _late_signal(ctx: ExplainContext, journal: StoredJournal) -> str:
     """Returns the name of a signal that has come, although the last wait for it is a handled timeout; or ""."""
     if (family := families.of_execution(ctx.view, journal.execution)) is None:
         return ""
-    recent = journals.entries(ctx.view, journal.id, max(0, journal.length - _RECENT_ENTRIES))
-    last_waits = {name: one.entry for one in recent for name in one.entry.signals}
+    last_waits: dict[str, JournalEntry] = {}
+    read_bytes = 0
+    for position in range(journal.length)[::-1][:_RECENT_ENTRIES]:
+        entry = journals.get(ctx.view, journal.id, position).entry
+        last_waits = dict.fromkeys(entry.signals, entry) | last_waits
+        if (read_bytes := read_bytes + len(entry.value)) > _RECENT_BYTES:
+            break
     missed = (name for name, wait in last_waits.items() if wait.outcome == JOURNAL_OUTCOME_TIMED_OUT and wait.handled)
     return next((name for name in missed if signal_rows.find(ctx.view, family.job, family, name)), "")
 

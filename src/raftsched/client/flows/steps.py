@@ -68,7 +68,7 @@ class Steps:
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
         with checking():
-            codec = StepCodec(function.func, is_strict=self.run.is_strict)
+            codec = StepCodec(function.func, is_strict=self.run.is_strict, max_bytes=self.block.max_step_bytes)
         await self.run.admit(calls)
         if policy is not None:
             self.run.require_journal("A step's retry policy")

@@ -18,7 +18,7 @@ from typing import Any
 from raftsched.client.errors import InvalidField
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.messages.failure_reports import PlainFailure
-from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES, encode_result, to_compact_json
+from raftsched.client.messages.results import encode_result, to_compact_json
 from raftsched.client.tasks.body import result_codec, return_annotation
 from raftsched.client.tasks.task import Sent, handle_from, handle_parts
 
@@ -87,12 +87,13 @@ class Shapes:
 class StepCodec:
     """Converts the result of a step's function. Raises InvalidField for an annotation that cannot be stored."""
 
-    def __init__(self, function: Callable[..., Any], *, is_strict: bool) -> None:
+    def __init__(self, function: Callable[..., Any], *, is_strict: bool, max_bytes: int) -> None:
         annotation, self._name = return_annotation(function)
         self._is_typed = not (annotation in (Any, object) or _has_handle(annotation))
         self._codec = result_codec(annotation if self._is_typed else Any, self._name)
         self._shapes = Shapes(self._name)
         self._is_strict = is_strict
+        self._max_bytes = max_bytes
 
     def encode(self, value: object) -> bytes:
         """Raises PlainFailure for a value that cannot be stored."""
@@ -122,7 +123,7 @@ class StepCodec:
             raise
 
     def _by_annotation(self, value: object) -> bytes:
-        encoded = self._codec.encode_result(value, MAX_SMALL_RESULT_BYTES) or b"null"
+        encoded = self._codec.encode_result(value, self._max_bytes) or b"null"
         return self._packed(json.loads(encoded), None) if encoded.startswith(_WITH_SHAPE) else encoded
 
     def _with_shape(self, value: object) -> bytes:
@@ -133,7 +134,8 @@ class StepCodec:
         return b"" if shape is None else self._packed(plain, shape)
 
     def _packed(self, plain: object, shape: Shape) -> bytes:
-        return encode_result({_SHAPE_KEY: shape, "value": plain}, f"{self._name} returned", to_compact_json)
+        packed = {_SHAPE_KEY: shape, "value": plain}
+        return encode_result(packed, f"{self._name} returned", to_compact_json, max_bytes=self._max_bytes)
 
 
 def _has_handle(annotation: Any) -> bool:

@@ -5,7 +5,7 @@ from functools import cached_property
 
 from raftsched.client.attempt.dedup import Calls
 from raftsched.client.attempt.draining import Draining
-from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
+from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, MAX_STEP_RESULT_BYTES
 from raftsched.v1 import worker_pb2
 
 
@@ -71,6 +71,11 @@ class LeaseBlock:
             raise RuntimeError("this execution belongs to no worker, so it cannot reach the cluster")
         return self.calls
 
+    @property
+    def max_step_bytes(self) -> int:
+        """The largest result that a step may have under this lease."""
+        return MAX_STEP_RESULT_BYTES if self.batch.allows_large_steps else MAX_SMALL_RESULT_BYTES
+
     def settings_of(self, index: int) -> worker_pb2.JobKind:
         return self.settings[self.settings_indexes[index] if self.settings_indexes else 0]
 
@@ -115,6 +120,7 @@ class LeaseBlock:
             progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
             has_journals=batch.has_journals,
             allows_large_results=batch.allows_large_results,
+            allows_large_steps=batch.allows_large_steps,
             journal_entries={self.ids[index]: count} if (count := batch.journal_entries.get(self.ids[index])) else {},
         )
 

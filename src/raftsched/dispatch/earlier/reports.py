@@ -17,6 +17,7 @@ class Reports(NamedTuple):
     allows_queue_changes: bool
     keeps_long_output: bool
     allows_start_claims: bool
+    allows_large_steps: bool
 
 
 def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
@@ -53,6 +54,7 @@ REPORTS = {
         level >= levels.SESSION_QUEUE_CHANGES,
         level >= levels.LIVE_OUTPUT,
         level >= levels.START_CLAIMS,
+        allows_large_steps=level >= levels.LARGE_STEPS,
     )
     for level in levels.RELEASE_OF_LEVEL
 }

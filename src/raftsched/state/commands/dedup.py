@@ -107,8 +107,10 @@ class _Changes:
 
     def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
         result = command.result
-        if len(result) > limits.SMALL_RESULT_MAX_BYTES:
-            raise InvalidField(f"is larger than {limits.SMALL_RESULT_MAX_BYTES} bytes", field="result")
+        # A key that is no step of a journal is refused below if it comes with a `step`.
+        is_step = command.HasField("step") and not command.HasField("put")
+        if len(result) > (max_bytes := limits.completion_max_bytes(self._context.level, is_step=is_step)):
+            raise InvalidField(f"is larger than {max_bytes} bytes", field="result")
         if command.HasField("put"):
             return self._put(command, row_key)
         if steps.SEPARATOR in command.key and steps.complete(self._context, command):

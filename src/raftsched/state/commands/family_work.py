@@ -11,6 +11,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.commands.fire import fire_created
@@ -30,6 +31,8 @@ from raftsched.store.jobs import job_table
 # The walks' budget in one log entry, and the most children or rows that are handled between two checks of it.
 ROWS = 1_500
 AT_ONCE = 100
+# Deleting a journal's entry reads it, and a step's result may be large.
+_BYTES_AT_ONCE = 1024 * 1024
 # Finding out whether a dead letter is handled takes about as long as writing this many rows.
 _FLAG_ROWS = 5
 
@@ -84,10 +87,15 @@ def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
 
 
 def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
-    deleted = list(islice(families.scan_keys(context.writer, families.key_of(families.JOURNAL, journal)), AT_ONCE))
-    context.writer.delete_many(context.tables.families, deleted)
-    if len(deleted) == AT_ONCE:
-        context.writer.put(context.tables.families, families.key_of(families.TO_FORGET, journal), b"")
+    writer, deleted, size_bytes = context.writer, [], 0
+    for key, value in islice(families.scan(writer, families.key_of(families.JOURNAL, journal)), AT_ONCE):
+        deleted.append(key)
+        if context.level >= levels.LARGE_STEPS and (size_bytes := size_bytes + len(value)) >= _BYTES_AT_ONCE:
+            break
+    writer.read_bytes += size_bytes
+    writer.delete_many(context.tables.families, deleted)
+    if len(deleted) == AT_ONCE or size_bytes >= _BYTES_AT_ONCE:
+        writer.put(context.tables.families, families.key_of(families.TO_FORGET, journal), b"")
 
 
 def _visit_children(

@@ -20,7 +20,7 @@ class Receipt:
 
 
 def untyped(*, is_strict: bool = True) -> StepCodec:
-    return StepCodec(mock.Mock(), is_strict=is_strict)
+    return StepCodec(mock.Mock(), is_strict=is_strict, max_bytes=1 << 16)
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_other_programs_can_read_the_value() -> None:
 
     stored = untyped().encode(annotated())
     assert json.loads(stored)["value"] == {"total": "1.50"}
-    assert StepCodec(annotated, is_strict=True).decode(stored) == annotated()
+    assert StepCodec(annotated, is_strict=True, max_bytes=1 << 16).decode(stored) == annotated()
     assert untyped().encode({"a": [1, "b"]}) == b'{"a":[1,"b"]}'
 
 

@@ -380,3 +380,44 @@ def test_a_parent_from_level_4_continues_with_its_records(node: Node, upgrades_d
     assert flow.check(signal="early") == flow.check(signal="paid", timeout_ms=1_000) == WAIT_OUTCOME_TIMED_OUT
     assert flow.outcomes() == "DONE DONE handled TIMED_OUT"
     assert Flow(node).amend(patch="new")
+
+
+@pytest.mark.parametrize(("node_level", "limit"), [(levels.LEVEL_7, 1 << 16), (levels.LEVEL_8, 1 << 20)])
+def test_the_level_decides_how_large_a_result_may_be(node: Node, limit: int) -> None:
+    flow = Flow(node)
+    node.want(KeyClaimed, flow.claim("a"))
+    completion = flow.completion("a")
+    completion.result = bytes(limit + 1)
+    assert f"larger than {limit} bytes" in str(node.want(Rejected, completion).error)
+    completion.result = bytes(limit)
+    node.want(Done, completion)
+    assert node.want(KeyClaimed, flow.claim("a")).result == completion.result
+
+
+def test_a_plain_key_gets_no_large_result_by_posing_as_a_step(node: Node) -> None:
+    flow = Flow(node)
+    key = {"namespace": "default", "key": "plain", "token": flow.token}
+    node.want(KeyClaimed, command_pb2.ClaimKey(**key, execution=flow.id, keep_ms=DAY_MS))
+    for step in (None, {"execution_id": flow.id}):
+        refusal = node.want(Rejected, command_pb2.CompleteKey(**key, step=step, result=bytes(70_000)))
+        assert isinstance(refusal.error, InvalidField)
+
+
+def test_a_journal_of_large_results_is_deleted_over_several_entries(node: Node) -> None:
+    flow = Flow(node)
+    for name in "abcdefghijkl":
+        node.want(KeyClaimed, flow.claim(name))
+        (completion := flow.completion(name)).result = bytes(1 << 20)
+        node.want(Done, completion)
+    node.ack(flow.token, [flow.id])
+
+    def rows_left() -> int:
+        return len([*families.scan_keys(node.machine.view(), families.key_of(families.JOURNAL, flow.id) + b"e")])
+
+    node.do(command_pb2.DeleteJob(job=flow.job))
+    left = [rows_left()]
+    for _ in range(10):
+        node.tick()
+        left.append(rows_left())
+    assert left[-1] == 0
+    assert any(0 < count < 12 for count in left)
