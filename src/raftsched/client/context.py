@@ -280,6 +280,7 @@ class Context:
         fail_fast: bool = False,
         signal: str | None = None,
         allow_failures: bool = False,
+        kind: Any = object,
     ) -> Any:
         """Waits until the children that were spawned so far have ended, or for a signal.
 
@@ -298,9 +299,11 @@ class Context:
             fail_fast: Ends the wait as soon as one child has failed.
             signal: Waits for the signal of this name instead of children, and returns its value; see `Client.signal`.
             allow_failures: Raises no ChildFailed. Read the failures with `Children.failed`.
+            kind: The type of the signal's value, such as a dataclass. A value that does not fit raises a permanent
+                InvalidField. Default: bytes, a str or plain JSON, as it was sent.
         """
         calls = BlockingCalls(self._calls)
-        return calls.wait(self._family().wait(calls, timeout, fail_fast, signal, allow_failures))
+        return calls.wait(self._family().wait(calls, timeout, fail_fast, signal, allow_failures, kind))
 
     async def await_(
         self,
@@ -309,9 +312,10 @@ class Context:
         fail_fast: bool = False,
         signal: str | None = None,
         allow_failures: bool = False,
+        kind: Any = object,
     ) -> Any:
         """The awaitable form of `wait`. Its name ends in an underscore, because `await` is a keyword."""
-        return await self._family().wait(self._calls, timeout, fail_fast, signal, allow_failures)
+        return await self._family().wait(self._calls, timeout, fail_fast, signal, allow_failures, kind)
 
     def wait_any(self, *signals: str, timeout: timedelta | float | None = None) -> tuple[str, Any]:
         """Waits like `wait` for whichever of the signals comes first, and returns its name and its value."""

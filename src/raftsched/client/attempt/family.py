@@ -19,6 +19,7 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import build, counted_from, set_duration
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import decoder_of, with_encoding
+from raftsched.client.tasks.body import result_codec
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import child_pb2, job_pb2
@@ -99,10 +100,20 @@ class Family:
         return children
 
     async def wait(
-        self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signal: str | None, allow_failures: bool
+        self,
+        calls: Calls,
+        limit: timedelta | float | None,
+        fail_fast: bool,
+        signal: str | None,
+        allow_failures: bool,
+        kind: Any,
     ) -> Any:
         if signal == "":
             raise permanent(InvalidField("must not be empty; leave it out to wait for children", field="signal"))
+        with checking():
+            if kind is not object and not signal:
+                raise InvalidField("is the type of a signal's value, so it needs `signal`", field="kind")
+            codec = None if kind is object else result_codec(kind, f"the wait for the signal {signal!r}")
         entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
         if allow_failures:
             self.run.failures.noticed.update(entry.failed_spawns)
@@ -110,6 +121,9 @@ class Family:
             error = await self._first_failure(calls, entry)
             self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
             raise error
+        if codec is not None:
+            with checking():
+                return codec.decode_signal(with_encoding(entry.value, entry.encoding))
         return _signal_value(entry) if signal else None
 
     async def wait_any(

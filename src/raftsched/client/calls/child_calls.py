@@ -7,7 +7,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.failure_reports import PlainFailure, ResultNotJson
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json, value_or_bytes
@@ -62,9 +62,9 @@ class ChildCalls(ClientPart):
     async def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to a job that runs once. Its handler gets `value` from `context.wait(signal=name)`.
 
-        The signal is kept, so the job need not be waiting or running yet. `value` is bytes, a str or a JSON value, of
-        up to 64 KiB. Safe to repeat: the call returns False if the signal had this value already. Raises SignalConflict
-        if it has another value, and JobNotFound.
+        The signal is kept, so the job need not be waiting or running yet. `value` is bytes, a str, or anything that a
+        task takes as an argument, such as a dataclass, and may have 64 KiB. Safe to repeat: the call returns False if
+        the signal had this value already. Raises SignalConflict if it has another value, and JobNotFound.
         """
         return await ClientRpc(self).signal(signal_request(name, value, **key_fields(job, self.namespace)))
 
@@ -77,10 +77,22 @@ def _child_value(child: child_pb2.Child) -> Child:
     return from_message(Child, child, value=value_or_bytes(child.result, child.encoding))
 
 
+def _encoded(value: object) -> bytes:
+    try:
+        return encode_result(value, "is", to_compact_json)
+    except ResultNotJson as failure:
+        if not isinstance(failure.__cause__, TypeError):
+            raise
+    # The import is lazy because it loads Pydantic, which a plain client does not need.
+    from raftsched.client.tasks.signal_values import encode_typed
+
+    return encode_result(encode_typed(value), "is")
+
+
 def signal_request(signal: str, value: Any, /, **receiver: Any) -> child_pb2.SignalJobRequest:
     """Encodes a signal. Raises InvalidField."""
     try:
-        encoded = encode_result(value, "is", to_compact_json)
+        encoded = _encoded(value)
     except PlainFailure as failure:
         raise InvalidField(str(failure), field="value") from None
     request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))

@@ -6,6 +6,7 @@ and its successor takes them in. There is no thread or task: one of each call's 
 """
 
 import asyncio
+import math
 import os
 import threading
 from collections.abc import Awaitable, Callable, Sequence
@@ -30,6 +31,12 @@ _AFTER_ERROR_S, _AFTER_OLD_NODE_S = 1.0, 60.0
 Send = Callable[[WaitForResultsRequest], Awaitable[WaitForResultsResponse]]
 # (job id, 0) or (0, execution id)
 Key = tuple[int, int]
+# A waiter calls it whenever it wakes. It returns the time of the next call that it wants, and must not block.
+OnWake = Callable[[], float]
+
+
+def never() -> float:
+    return math.inf
 
 
 class _Call(NamedTuple):
@@ -89,7 +96,7 @@ class LongPolls:
         """
         return blocking.now_s() >= self._usable_from_s and _caller() not in self._callers
 
-    async def wait(self, send: Send, key: Key, deadline_s: float) -> AwaitedResult | None:
+    async def wait(self, send: Send, key: Key, deadline_s: float, on_wake: OnWake = never) -> AwaitedResult | None:
         """Returns the node's next report on the key. Returns None at the deadline, and after any error."""
         waiter, caller = _Waiter(key), _caller()
         try:
@@ -98,10 +105,11 @@ class LongPolls:
                 self._idle[waiter] = None
                 self._assign_calls()
             while not waiter.is_done and (left_s := deadline_s - blocking.now_s()) > 0:
+                wake_in_s = max(0.0, on_wake() - blocking.now_s())
                 if call := waiter.own_call:
                     await self._make(send, call, left_s)
                 else:
-                    await waiter.sleep(min(left_s, MAX_LONG_S))
+                    await waiter.sleep(min(left_s, wake_in_s, MAX_LONG_S))
             return waiter.outcome
         finally:
             with self._lock:

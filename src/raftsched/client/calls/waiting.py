@@ -4,11 +4,13 @@ Only a success comes with the long poll. After any other end, and on nodes befor
 """
 
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from typing import Any, Protocol
 
-from raftsched.client.calls.long_polls import Key, LongPolls, current_scope
+from raftsched.client.calls.long_polls import Key, LongPolls, OnWake, current_scope, never
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import (
     ExecutionNotFound,
@@ -40,7 +42,9 @@ class _Reads(Protocol):
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
     async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
-    async def _await_outcome(self, key: Key, began_s: float, deadline_s: float) -> AwaitedResult | None: ...
+    async def _await_outcome(
+        self, key: Key, began_s: float, deadline_s: float, on_wake: OnWake
+    ) -> AwaitedResult | None: ...
 
 
 class WaitCalls(ClientPart):
@@ -79,13 +83,16 @@ class WaitCalls(ClientPart):
         """Waits like `wait_result`, and decodes the result like `get_value`."""
         return decoder_of(kind)(await wait_encoded_result(self, job, timeout))
 
-    async def _await_outcome(self, key: Key, began_s: float, deadline_s: float) -> AwaitedResult | None:
+    async def _await_outcome(
+        self, key: Key, began_s: float, deadline_s: float, on_wake: OnWake
+    ) -> AwaitedResult | None:
         """Waits for the node's report, or else until the next poll is due."""
         # If two threads race here, the loser's waiter merely shares no calls.
         if (polls := self._long_polls) is None or polls.scope != current_scope():
             polls = self._long_polls = LongPolls()
         if polls.is_usable:
-            return await polls.wait(self._long_poll, key, deadline_s)
+            return await polls.wait(self._long_poll, key, deadline_s, on_wake)
+        on_wake()
         now_s = blocking.now_s()
         await blocking.sleep(min(pause_after_s(now_s - began_s), deadline_s - now_s))
         return None
@@ -101,12 +108,14 @@ async def wait_encoded_result(
     client: _Reads,
     job: Job | Triggered | int | str,
     timeout: float | timedelta | None,  # noqa: ASYNC109
+    check: Callable[[Callable[[], str]], float] | None = None,
 ) -> bytes:
-    """Like `Client.wait_result`, but the result keeps its encoding."""
+    """Like `Client.wait_result`, but the result keeps its encoding. `check` is `SlowWait.check`."""
     timeout_s, advice = timeout_seconds(timeout), ""
     if (local := stand_in.current) is not None:
         timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
     watch = _Watch(client, job)
+    on_wake = partial(check, lambda: watch.seen) if check else never
     began_s = blocking.now_s()
     try:
         async with blocking.timeout(timeout_s + LAST_POLL_S):
@@ -115,7 +124,7 @@ async def wait_encoded_result(
             while result is None:
                 if is_last:
                     raise TimeoutError
-                outcome = await client._await_outcome(watch.key, began_s, began_s + timeout_s)
+                outcome = await client._await_outcome(watch.key, began_s, began_s + timeout_s, on_wake)
                 is_last = blocking.now_s() >= began_s + timeout_s
                 result = await watch.follow(outcome)
     except TimeoutError:

@@ -59,7 +59,7 @@ class WrongResult(PlainFailure):
 class Codec:
     """The JSON codec of one task. Raises InvalidField for an annotation that cannot be resolved or serialized."""
 
-    def __init__(self, function: Callable[..., Any], name: str) -> None:
+    def __init__(self, function: Callable[..., Any], name: str, *, warns: bool = True) -> None:
         self._name = name
         self._signature = inspect.signature(function)
         hints = _hints(function, name)
@@ -79,7 +79,7 @@ class Codec:
             self._has_fields |= layout.has_fields
         self._result = JsonType(self._adapter(hints.get("return", Any), "result"), f"the result of {name}")
         arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
-        self._arguments = JsonType(arguments, f"an argument of {name}")
+        self._arguments = JsonType(arguments, f"an argument of {name}", warns=warns)
         self._is_result_typed = hints.get("return", Any) not in (Any, object)
         self._may_return_none = _accepts_none(self._result)
 
@@ -174,6 +174,16 @@ class Codec:
                     return self._result.validate(value)
             description = _describe(_violations(error, "result"))
             raise InvalidField(f"{description}; {self._name} has another result type here", field="result") from None
+
+    def decode_signal(self, value: bytes) -> Any:
+        """Decodes a signal's value like a result. Raises InvalidField."""
+        try:
+            return self.decode_result(value)
+        except InvalidField as error:
+            if not isinstance(cause := error.__context__, ValidationError):
+                raise
+            problem = f"{self._name} got a value that does not fit its kind: {_describe(_violations(cause, 'value'))}"
+            raise InvalidField(problem, field="kind") from None
 
     def _takes_as_json(self, result: bytes) -> bool:
         """Whether a raw result is JSON that its handler has serialized itself, and that fits the annotation.

@@ -53,7 +53,7 @@ class JsonType:
     The methods that encode raise ValueChanged, UnicodeError, and Pydantic's errors of validation and serialization.
     """
 
-    def __init__(self, adapter: TypeAdapter[Any], subject: str) -> None:
+    def __init__(self, adapter: TypeAdapter[Any], subject: str, *, warns: bool = True) -> None:
         self._subject = subject
         self._layout = layout = Layout(adapter.core_schema)
         # These run for every send or execution, so they are Pydantic's compiled functions, without TypeAdapter's layer.
@@ -68,7 +68,7 @@ class JsonType:
         self._has_iterators = "generator" in layout.kinds
         # Whether `==` compares every part of a value. That is ten times faster than `differences`.
         self._has_exact_equality = all(map(compares_every_field, layout.classes))
-        self._has_warned = False
+        self._may_warn = warns
 
     def encode_arguments(self, given: dict[str, Any]) -> tuple[bytes, tuple[Path, ...]]:
         """Validates arguments strictly. Returns their JSON, in which sets are sorted, and the paths of those sets."""
@@ -187,8 +187,8 @@ class JsonType:
         return is_converted and self._layout.is_untyped(path) and _is_plain_json(difference)
 
     def _warn_once(self, found: list[Difference]) -> None:
-        if found and not self._has_warned:
-            self._has_warned = True
+        if found and self._may_warn:
+            self._may_warn = False
             logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
 
 

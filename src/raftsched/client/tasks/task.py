@@ -28,6 +28,7 @@ from raftsched.client.tasks.settings import (
     require_known,
 )
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
+from raftsched.client.tasks.slow_waits import SlowWait
 from raftsched.client.tasks.task_schedules import TaskDefaults, TaskSchedules, Templates
 from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.types.progress import Progress
@@ -294,6 +295,8 @@ class Sent(Generic[R_co]):
 
         Raises JobFailed if the job ends without a result, and WaitTimeout after `timeout`. Raises ResultRemoved if the
         job has succeeded, but its return value is no longer stored.
+
+        A wait that lasts a few seconds logs its cause once, as a warning of the logger `raftsched.waits`.
         """
         return self._task.decode_result(AppRpc(self._outgoing.origin).call(self._waiting(timeout)))
 
@@ -353,7 +356,16 @@ class Sent(Generic[R_co]):
 
     def _waiting(self, timeout: float | timedelta | None) -> Callable[["Client"], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name
-        return lambda client: wait_encoded_result(cast("Client", OneTasksClient(client, handler)), job_id, timeout)
+
+        async def wait(client: "Client") -> bytes:
+            notice = SlowWait(AppRpc(self._outgoing.origin), handler, job_id)
+            try:
+                own = cast("Client", OneTasksClient(client, handler))
+                return await wait_encoded_result(own, job_id, timeout, notice.check)
+            finally:
+                notice.is_over = True
+
+        return wait
 
 
 def handle_parts(sent: Sent[Any]) -> tuple[int | None, str, bool]:
