@@ -18,7 +18,6 @@ from raftsched.client.calls.part import Page
 from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.input_warnings import warn_about_retry_zeros
-from raftsched.client.messages.batches import Batcher
 from raftsched.client.transport.host import check_host
 from raftsched.client.transport.loop_thread import Call, LoopThread
 from raftsched.client.types.values import Job, JobSpec, Triggered
@@ -279,16 +278,15 @@ class SyncClient:
 
     def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Works like Client.create_many. `specs` is read in the calling thread, so it may use this client."""
-        batcher = Batcher(self.namespace)
         with BatchSender(self._client, request_id) as sender:
             try:
                 for spec in specs:
-                    if full := batcher.add(spec):
+                    if full := sender.add(spec):
                         self._run(sender.send(full))
             except Exception:
                 self._run(sender.wait())
                 raise
-            self._run(sender.send(batcher.batch))
+            self._run(sender.send(sender.batcher.batch))
             return self._run(sender.wait())
 
     def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:

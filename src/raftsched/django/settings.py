@@ -21,6 +21,8 @@ NAME = "RAFTSCHED"
 class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=str.upper):
     """The keys of the setting, in lower case. docs/django.md#settings explains them."""
 
+    # The class whose defaults the project's tasks have.
+    defaults: Literal["App", "Worker"] = "Worker"
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
     # The owner of the project's schedules is this name with a prefix, for which the length limit leaves room.

@@ -14,6 +14,7 @@ from django.utils import timezone
 from raftsched.client.errors import ResultRemoved
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.types.values import JobSpec, RetryPolicy
+from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django.application import app
 from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_backends
 
@@ -75,7 +76,7 @@ def job_spec(result: TaskResult[..., Any]) -> JobSpec:
         run_at=run_after,
         queue=task.queue_name,
         priority=job_priority(task.priority),
-        retry=job_setting(task, "retry"),
+        retry=job_setting(task, "retry") or WorkerInternals(app).default_retry,
         run_timeout=None if run_timeout is None else as_duration(run_timeout, "run_timeout"),
     )
 

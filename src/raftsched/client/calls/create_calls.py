@@ -14,6 +14,7 @@ from raftsched.client.errors import RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
+from raftsched.client.messages.task_payloads import RetrySource, retry_source_of
 from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.busy_loop import second_try
 from raftsched.client.transport.delays import create_on_any_release
@@ -116,7 +117,7 @@ class CreateCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=self._request_id(request_id))
-        response = await create_on_any_release(self, self._create, request)
+        response = await create_on_any_release(self, self._create, request, [retry_source_of(spec.payload)])
         request_ids.succeeded(request.request_id)
         return convert.job_value(response.job, existed=response.existed, merged=response.merged)
 
@@ -131,11 +132,11 @@ class CreateCalls(ClientPart):
         holds the jobs of the earlier batches. Repeat the call with the same specs and `request_id` to register only the
         missing jobs.
         """
-        batcher, yield_at_s = Batcher(self.namespace), 0.0
+        yield_at_s = 0.0
         with BatchSender(self, request_id) as sender:
             try:
                 for spec in specs:
-                    if full := batcher.add(spec):
+                    if full := sender.add(spec):
                         await sender.send(full)
                     if monotonic() > yield_at_s:
                         await blocking.sleep(0)
@@ -143,7 +144,7 @@ class CreateCalls(ClientPart):
             except Exception:
                 await sender.wait()
                 raise
-            await sender.send(batcher.batch)
+            await sender.send(sender.batcher.batch)
             return await sender.wait()
 
 
@@ -163,6 +164,10 @@ class BatchSender:
         self._client = client
         self._key = client._request_id(request_id)
         self._ids: list[int] = []
+        self.batcher = Batcher(client.namespace)
+        # Where the retry policy of each job comes from. It stays empty if no other call can have this request id.
+        self._retry_sources: list[RetrySource] = []
+        self._may_be_repeat = request_id is not None
         self._batches = 0
         self._in_flight: _Sent | None = None
 
@@ -184,6 +189,13 @@ class BatchSender:
             # If the loop is closed, all its tasks have already finished.
             with suppress(RuntimeError):
                 sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
+
+    def add(self, spec: JobSpec) -> job_pb2.BatchCreateJobsRequest | None:
+        """Works like `Batcher.add`."""
+        full = self.batcher.add(spec)
+        if self._may_be_repeat:
+            self._retry_sources.append(retry_source_of(spec.payload))
+        return full
 
     async def send(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
         """Waits for the previous batch, and starts this one. Without an event loop, it also waits for this one."""
@@ -215,5 +227,6 @@ class BatchSender:
 
     async def _create(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
         call = partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
+        sources = self._retry_sources[len(self._ids) : len(self._ids) + len(batch.jobs)]
         with counted_from(len(self._ids)):
-            self._ids += (await create_on_any_release(self._client, call, batch)).job_ids
+            self._ids += (await create_on_any_release(self._client, call, batch, sources)).job_ids

@@ -3,13 +3,16 @@
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, JobNotFound, NodeTooOld, RaftschedError
+from raftsched.client.errors import IdempotencyConflict, InvalidField, JobNotFound, NodeTooOld, RaftschedError
 from raftsched.client.messages.convert_schedules import is_interval
+from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.transport import request_ids
 from raftsched.client.transport.compatibility import is_unknown_field
+from raftsched.client.transport.default_repeats import repeat_with_other_defaults
 from raftsched.common.schedule_owners import application_of
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -18,9 +21,42 @@ _WORK_S = 0.002
 
 
 async def change_schedules(
-    client: ClientPart, request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool = False
+    client: ClientPart,
+    request: job_pb2.ChangeSchedulesRequest,
+    sources: Sequence[RetrySource],
+    *,
+    is_stored: bool = False,
 ) -> Sequence[job_pb2.ScheduleResult]:
-    """Makes the changes, and returns their results. `is_stored` says that the request may be sent again much later."""
+    """Makes the changes, and returns their results. `is_stored` says that the request may be sent again much later.
+
+    `sources` says where the retry policy of each change comes from; it is "own" for a change that saves nothing.
+    """
+
+    async def read(at: int) -> job_pb2.Job:
+        name = job_pb2.JobName(namespace=request.namespace, name=request.changes[at].save.name)
+        lookup = job_pb2.GetJobRequest(name=name, read=client._read(linearizable=True))
+        return (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
+
+    send = partial(_change_on_any_release, client, is_stored=is_stored)
+    try:
+        return await send(request)
+    except IdempotencyConflict as conflict:
+        return await repeat_with_other_defaults(conflict, send, request, jobs_of=_saves, sources=sources, read=read)
+
+
+def _saves(request: job_pb2.ChangeSchedulesRequest) -> list[job_pb2.Job]:
+    return [change.save for change in request.changes]
+
+
+def _stored_source(change: job_pb2.ScheduleChange) -> RetrySource:
+    """A stored change does not say where its policy comes from. Any that `using` has not given may be a default."""
+    is_given = "retry" in change.own_settings and change.save.HasField("retry")
+    return "own" if is_given or not change.HasField("save") else "usual"
+
+
+async def _change_on_any_release(
+    client: ClientPart, request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool
+) -> Sequence[job_pb2.ScheduleResult]:
     if len(request.changes) > 1:
         work_s = _WORK_S * len(request.changes)
         return (await client._mutate(lambda stubs: stubs.jobs.ChangeSchedules, request, work_s)).results
@@ -108,7 +144,8 @@ async def change_each(client: ClientPart, changes: Sequence[Pending]) -> None:
             if isinstance(one.request, apply_pb2.ApplyRequest):
                 one.succeed(await change_by_apply(client, one.request))
             else:
-                one.succeed((await change_schedules(client, one.request, is_stored=True))[0])
+                sources = [*map(_stored_source, one.request.changes)]
+                one.succeed((await change_schedules(client, one.request, sources, is_stored=True))[0])
         except RaftschedError as error:
             one.fail(error)
             if error.retryable:

@@ -11,6 +11,7 @@ from raftsched.client.messages import convert, removed
 from raftsched.client.messages.fields import build, member_name, set_time, time_value, within
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import decoder_of, with_encoding
+from raftsched.client.messages.task_payloads import retry_source_of
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.types.values import Node, NodeState, Workflow
 from raftsched.client.types.workflow_values import (
@@ -39,13 +40,17 @@ class WorkflowCalls(ClientPart):
         `request_id` is an idempotency key, as in `create`. Raises DependencyCycle and UnknownNode, whose metadata names
         the steps involved, and InvalidField, NameTaken and IdempotencyConflict.
         """
+        nodes = list(nodes)
         request = build(
             workflow_pb2.CreateWorkflowRequest,
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=self._request_id(request_id),
         )
         response = await create_on_any_release(
-            self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
+            self,
+            partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow),
+            request,
+            [retry_source_of(node.job.payload) for node in nodes],
         )
         jobs = dict(zip((node.name for node in request.nodes), response.job_ids, strict=True))
         return Workflow(id=response.workflow_id, job_ids=jobs, existed=response.existed)

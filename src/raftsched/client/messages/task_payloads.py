@@ -12,7 +12,7 @@ import functools
 import json
 import weakref
 from collections.abc import Collection
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 from raftsched.v1 import job_pb2
 
@@ -20,6 +20,8 @@ from raftsched.v1 import job_pb2
 Path = tuple[Any, ...]
 # In a path: every item of a set, or every key of a mapping.
 EVERY_ITEM = None
+# Where a job's retry policy comes from: one of the application's defaults (see DefaultRetry), or the job's settings.
+RetrySource = Literal["usual", "quick", "own"]
 
 _PREFIX = "task:"
 
@@ -35,6 +37,7 @@ class RepeatRules(NamedTuple):
     # Further fields that may differ, because the outbox's relay deducts from them the time that the job has waited in
     # the outbox.
     deducted: tuple[str, ...] = ()
+    retry_source: RetrySource = "usual"
 
 
 class TaskPayload(bytes):
@@ -59,6 +62,11 @@ def rules_of(payload: object) -> RepeatRules | None:
     return payload.rules if isinstance(payload, TaskPayload) else None
 
 
+def retry_source_of(payload: object) -> RetrySource:
+    """Returns the source of the retry policy of the JobSpec with this payload."""
+    return payload.rules.retry_source if isinstance(payload, TaskPayload) else "own"
+
+
 def attach_rules(job: job_pb2.Job, payload: object) -> job_pb2.Job:
     """Writes the payload's rules, if it has any, into the message of its job. Returns that message."""
     if (rules := rules_of(payload)) is not None:
@@ -81,8 +89,10 @@ def has_rules(job: job_pb2.Job) -> bool:
 
 def attached_rules(job: job_pb2.Job) -> RepeatRules:
     """Reads what `attach_rules` has written. Items that a later release has appended are ignored."""
-    settings, paths, deducted, *_ = json.loads(job.wait_reason.removeprefix(_PREFIX))
-    return RepeatRules(tuple(settings), tuple(map(tuple, paths)), tuple(deducted))
+    settings, paths, deducted, *later = json.loads(job.wait_reason.removeprefix(_PREFIX))
+    # Releases before 1.0.0 wrote no source, and had no default policy.
+    source: RetrySource = later[0] if later else "own" if job.HasField("retry") else "usual"
+    return RepeatRules(tuple(settings), tuple(map(tuple, paths)), tuple(deducted), source)
 
 
 def has_equal_arguments(job: job_pb2.Job, rules: RepeatRules, stored: job_pb2.Job) -> bool:

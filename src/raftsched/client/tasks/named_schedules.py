@@ -13,6 +13,7 @@ from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.batches import BATCH_BYTES
 from raftsched.client.messages.fields import checked_request_id, optional_time
+from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.tasks.sending import DirectSender, Origin, Sender
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
@@ -25,7 +26,7 @@ _YIELD_EVERY = 100
 class OutgoingSchedule:
     """One change of a named schedule that has been prepared, but not sent."""
 
-    __slots__ = ("_make_spec", "change", "next_run_time", "origin", "request_id", "sender")
+    __slots__ = ("_make_spec", "change", "next_run_time", "origin", "request_id", "retry_source", "sender")
 
     def __init__(
         self,
@@ -34,9 +35,11 @@ class OutgoingSchedule:
         make_spec: Callable[[], JobSpec] | None,
         request_id: str | None,
         sender: Sender | None,
+        retry_source: RetrySource = "own",
     ) -> None:
         self.origin = origin
         self.change = change
+        self.retry_source = retry_source
         self._make_spec = make_spec
         # What `Task.using` has given.
         self.request_id, self.sender = request_id, sender
@@ -105,7 +108,7 @@ class ScheduleBatch:
         request.omit_jobs = self.first is not None
         request.changes.extend([one.change for one in self.changes])
         try:
-            return await change_schedules(client, request)
+            return await change_schedules(client, request, [one.retry_source for one in self.changes])
         except RaftschedError as error:
             position, is_change, rest = error.field.removeprefix("changes[").partition("]")
             if is_change and position.isdecimal():

@@ -16,12 +16,12 @@ from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert_schedules import lacks_time_zone
+from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.fields import counted_from, within
-from raftsched.client.messages.task_payloads import attach_rules, rules_of
+from raftsched.client.messages.task_payloads import attach_rules, retry_source_of, rules_of
 from raftsched.client.tasks.connection import Connected
-from raftsched.client.tasks.default_retry import DefaultRetry
 from raftsched.client.transport import request_ids
-from raftsched.client.transport.delays import create_on_any_release, stored_job
+from raftsched.client.transport.delays import create_on_any_release, create_with_other_defaults, stored_job
 from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
@@ -91,11 +91,14 @@ class Outgoing:
         try:
             response = await send(batch)
         except IdempotencyConflict as conflict:
-            rules = [rules_of(spec.payload) for spec in self.specs[first : first + len(batch.jobs)]]
+            payloads = [spec.payload for spec in self.specs[first : first + len(batch.jobs)]]
+            rules = [*map(rules_of, payloads)]
             first_id = await first_id_of_repeat(partial(stored_job, client), send, batch, rules, conflict)
-            if first_id is None:
-                raise
-            return range(first_id, first_id + len(batch.jobs))
+            if first_id is not None:
+                return range(first_id, first_id + len(batch.jobs))
+            response = await create_with_other_defaults(
+                client, conflict, call, batch, [*map(retry_source_of, payloads)]
+            )
         self.merged.update(at for at, is_merged in enumerate(response.merged, first) if is_merged)
         return response.job_ids
 

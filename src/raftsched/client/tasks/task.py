@@ -14,11 +14,11 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
+from raftsched.client.messages.default_retry import default_source, ticks_often
 from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
-from raftsched.client.tasks.default_retry import needs_quick_retries, ticks_often
 from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import (
@@ -30,7 +30,6 @@ from raftsched.client.tasks.settings import (
 from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
 from raftsched.client.tasks.slow_waits import SlowWait
 from raftsched.client.tasks.task_schedules import TaskDefaults, TaskSchedules, Templates
-from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.types.progress import Progress
 from raftsched.client.types.values import Job, JobSpec, JobState
 from raftsched.v1 import job_pb2
@@ -61,10 +60,9 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         self._sender: Sender | None = None
         self._schedule = _schedule(body, settings)
         self._ticks_often = ticks_often(self._schedule)
-        # Whether the sends of this copy of the task get the application's quick retry policy, if they have no other.
-        self._is_quick = self._ticks_often or needs_quick_retries(settings)
-        default_retry = functools.partial(_default_retry, origin, is_quick=self._is_quick)
-        self._templates = Templates(TaskDefaults(self.name, settings, default_retry), settings, ())
+        # Which of the application's retry policies the sends of this copy of the task get, if they have no other.
+        self._default_source = default_source(settings, ticks_often=self._ticks_often)
+        self._templates = Templates(TaskDefaults(self.name, settings, origin, self._default_source), settings, ())
         known_tasks[self.name] = body
         _defined[self.name] = self
 
@@ -104,8 +102,9 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "TaskCall[R_co]":
         """Checks and encodes a call for `send_many`, `spawn` or a workflow, and sends nothing. Raises InvalidField."""
         payload = self._body.codec.encode_arguments(args, kwargs)
-        if self._own_settings:
-            payload.rules = payload.rules._replace(own_settings=self._own_settings)
+        source = self._default_source if self._settings.get("retry") is None else "own"
+        if self._own_settings or source != "usual":
+            payload.rules = payload.rules._replace(own_settings=self._own_settings, retry_source=source)
         known_tasks[self.name] = self._body
         namespace = self._origin.namespace
         settings = _with_upstream_ids(self._settings)
@@ -114,7 +113,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             bound.apply_defaults()
             settings = settings | {"key": derive(*bound.args, **bound.kwargs)}
             require(settings["key"], str, "key")
-        if settings.get("retry") is None and (retry := _default_retry(self._origin, is_quick=self._is_quick)):
+        if source != "own" and (retry := self._origin._default_retry.policy(source)):
             settings = settings | {"retry": retry}
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)
@@ -140,7 +139,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
                 task's own settings have changed. Settings that are given here must be the same.
             job_name: A name that is unique among the namespace's unfinished jobs.
             sender: Overrides the application's sender.
-            settings: See JobSpec. Labels are merged with the task's own labels. `depends_on` also takes handles, and
+            settings: See JobSpec. `retry=None` means the application's default, even if the task has a policy.
+                Labels are merged with the task's own labels. `depends_on` also takes handles, and
                 raises NotSentYet for a handle whose job is still deferred. `key` also takes a function with the task's
                 parameters. `key=None` drops the task's job key together with the key's settings.
         """
@@ -155,7 +155,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             for name in KeySettings.__optional_keys__ - given.keys():
                 other._settings.pop(name, None)
         convert.job_message(JobSpec(self.name, **_without_key_function(_with_upstream_ids(other._settings))), "")
-        other._is_quick = self._ticks_often or needs_quick_retries(other._settings)
+        other._default_source = default_source(other._settings, ticks_often=self._ticks_often)
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())
@@ -381,10 +381,6 @@ def handle_from(job_id: int | None, task_name: str, is_new: bool) -> Sent[Any]:
     outgoing = Outgoing((), "", task._origin)
     outgoing.job_ids, outgoing.merged = None if job_id is None else [job_id], set() if is_new else {0}
     return Sent(task, outgoing, 0)
-
-
-def _default_retry(origin: Origin, *, is_quick: bool) -> RetryPolicy | None:
-    return origin._default_retry.quick if is_quick else origin._default_retry.usual
 
 
 def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:

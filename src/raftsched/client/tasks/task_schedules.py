@@ -16,6 +16,7 @@ from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, optional_time, require
+from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
@@ -39,13 +40,14 @@ _JOB_NAME_MAX_LENGTH, _PAGE_SIZE_MAX = 200, 1_000
 class TaskDefaults:
     """The settings that a task gives to its named schedules. All copies of the task share it."""
 
-    def __init__(
-        self, handler: str, settings: Mapping[str, Any], default_retry: Callable[[], RetryPolicy | None] = lambda: None
-    ) -> None:
+    def __init__(self, handler: str, settings: Mapping[str, Any], origin: Origin, default_source: RetrySource) -> None:
         self._handler, self._settings = handler, _shared(settings)
-        # Returns the policy that the application gives to this task.
-        self.default_retry = default_retry
+        self._origin, self.default_source = origin, default_source
         self.encoder = convert.JobEncoder("")
+
+    def default_retry(self) -> RetryPolicy | None:
+        """Returns the policy that the application gives to this task."""
+        return self._origin._default_retry.policy(self.default_source)
 
     def with_retry(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the settings with the task's default retry policy, if they have none."""
@@ -68,6 +70,7 @@ class Templates:
     def __init__(self, defaults: TaskDefaults, settings: Mapping[str, Any], own_settings: Sequence[str]) -> None:
         self.defaults, self._own_settings = defaults, own_settings
         self.settings = _shared(settings)
+        self.retry_source: RetrySource = defaults.default_source if settings.get("retry") is None else "own"
         self._known: dict[Hashable, bytes] = {}
 
     def of(self, timing: Mapping[str, Any], origin: Origin, make_spec: Callable[[], JobSpec]) -> bytes:
@@ -110,7 +113,7 @@ class NamedSchedule(Generic[P]):
         self._origin, self._body, self._request_id, self._sender = origin, body, request_id, sender
         # The task's settings are in `_templates`.
         self._timing, self._paused = settings, paused
-        self._templates = templates or Templates(TaskDefaults(body.name, {}), {}, ())
+        self._templates = templates or Templates(TaskDefaults(body.name, {}, origin, "usual"), {}, ())
 
     def __repr__(self) -> str:
         return f"<NamedSchedule {self.job_name}>"
@@ -155,7 +158,8 @@ class NamedSchedule(Generic[P]):
             change.paused = self._paused
         if job.HasField("run_at") and (author := current.author_of_save(change.handler)) is not None:
             change.saved_by_execution_id = author
-        return OutgoingSchedule(self._origin, change, partial(self._spec, payload), self._request_id, self._sender)
+        using, source = (self._request_id, self._sender), self._templates.retry_source
+        return OutgoingSchedule(self._origin, change, partial(self._spec, payload), *using, source)
 
     def _spec(self, payload: bytes | None = None) -> JobSpec:
         settings = {**self._templates.defaults.with_retry(self._templates.settings), **self._timing}

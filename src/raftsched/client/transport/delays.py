@@ -17,8 +17,9 @@ from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNo
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import duration_value, set_time, time_value
-from raftsched.client.messages.task_payloads import attached_rules, has_rules
+from raftsched.client.messages.task_payloads import RetrySource, attached_rules, has_rules
 from raftsched.client.transport import blocking
+from raftsched.client.transport.default_repeats import repeat_with_other_defaults
 from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.transport.stubs import Response
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -34,24 +35,50 @@ WithJobs = TypeVar("WithJobs", bound=_WithJobs)
 
 
 async def create_on_any_release(
-    client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
+    client: ClientPart,
+    send: Callable[[Create], Awaitable[Response]],
+    request: Create,
+    sources: Sequence[RetrySource] = (),
 ) -> Response:
     """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times.
 
     A node refuses a request id that is reused for a different request. But two sends of a task may differ harmlessly,
     as in the order of a set. So if the refused request is a single send of a task, `repeats.py` checks whether it
-    repeats the first request. If it does, the first request's job is returned.
+    repeats the first request. If it does, the first request's job is returned. Any other request may differ from the
+    first in the default retry policy, if `sources` says where the policy of each job comes from.
     """
     if not (isinstance(request, job_pb2.CreateJobRequest) and has_rules(request.job)):
-        return await _create_with_any_delays(client, send, request)
+        try:
+            return await _create_with_any_delays(client, send, request)
+        except IdempotencyConflict as conflict:
+            return await create_with_other_defaults(client, conflict, send, request, sources)
     bare = without_rules(request)
     try:
         return await _create_with_any_delays(client, send, cast("Create", bare))
     except IdempotencyConflict as conflict:
         read, again = partial(stored_job, client), partial(_create_with_any_delays, client, send)
-        if (job_id := await first_id_of_repeat(read, again, bare, [attached_rules(request.job)], conflict)) is None:
-            raise
+        rules = attached_rules(request.job)
+        if (job_id := await first_id_of_repeat(read, again, bare, [rules], conflict)) is None:
+            return await create_with_other_defaults(client, conflict, send, cast("Create", bare), [rules.retry_source])
     return cast("Response", job_pb2.CreateJobResponse(job=await read(job_id), existed=True))
+
+
+async def create_with_other_defaults(
+    client: ClientPart,
+    conflict: IdempotencyConflict,
+    send: Callable[[Create], Awaitable[Response]],
+    request: Create,
+    sources: Sequence[RetrySource],
+) -> Response:
+    """Applies `repeat_with_other_defaults` to a create that has met `conflict`."""
+
+    async def read(at: int) -> job_pb2.Job:
+        # Sends with job keys may have joined older jobs, so that only the first id is known.
+        is_keyed = any(job.key for job in _jobs(request))
+        return await stored_job(client, int(conflict.metadata["first_job_id"]) + (0 if is_keyed else at))
+
+    again = partial(_create_with_any_delays, client, send)
+    return await repeat_with_other_defaults(conflict, again, request, jobs_of=_jobs, sources=sources, read=read)
 
 
 def without_rules(request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobRequest:

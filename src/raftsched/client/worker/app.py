@@ -19,10 +19,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.default_retry import DefaultRetry
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hooks
@@ -55,6 +56,15 @@ class WorkerInternals:
         """Sets `application`. Unrelated projects may derive the same name, so a derived one proves no ownership."""
         self._worker.application = name
         self._worker._derived_application = name if is_derived else ""
+
+    def take_app_defaults(self) -> None:
+        """Gives the worker the defaults of `App`, also for the tasks that it has already."""
+        self._worker._take_app_defaults(None)
+
+    @property
+    def default_retry(self) -> RetryPolicy | None:
+        """The usual retry policy of a task without one; None if that is left to the cluster."""
+        return self._worker._default_retry.usual
 
     def join_framework(
         self, *, packages: tuple[str, ...], time_zone: str, setting_without: Callable[[str], str]

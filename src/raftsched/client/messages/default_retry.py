@@ -9,7 +9,8 @@ from typing import Any, NamedTuple, Self
 
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import as_duration
-from raftsched.client.tasks.tick_gaps import HOUR_S, ticks_within_an_hour
+from raftsched.client.messages.task_payloads import RetrySource
+from raftsched.client.messages.tick_gaps import HOUR_S, ticks_within_an_hour
 from raftsched.client.types.policies import LONG_RETRY, RetryPolicy
 from raftsched.client.types.values import JobSpec
 
@@ -18,7 +19,7 @@ class DefaultRetry(NamedTuple):
     """An application's policies for tasks without one. None leaves the choice to the cluster: three quick attempts."""
 
     usual: RetryPolicy | None = None
-    # For the tasks that `needs_quick_retries`, or that tick less than an hour apart.
+    # For a task that starts at most once, has a start deadline below an hour, or ticks less than an hour apart.
     quick: RetryPolicy | None = None
 
     @classmethod
@@ -35,11 +36,15 @@ class DefaultRetry(NamedTuple):
         )
         return cls(usual, None if quick == plain else quick)
 
+    def policy(self, source: RetrySource) -> RetryPolicy | None:
+        return self.quick if source == "quick" else self.usual
 
-def needs_quick_retries(settings: Mapping[str, Any]) -> bool:
-    """Whether a job with these valid settings starts at most once, or has a start deadline below an hour."""
+
+def default_source(settings: Mapping[str, Any], *, ticks_often: bool) -> RetrySource:
+    """Chooses the default policy of a task with these valid settings."""
     deadline = settings.get("start_deadline")
-    return bool(settings.get("at_most_once")) or (deadline is not None and _is_below_an_hour(deadline))
+    is_urgent = deadline is not None and _is_below_an_hour(deadline)
+    return "quick" if ticks_often or is_urgent or settings.get("at_most_once") else "usual"
 
 
 def ticks_often(schedule: JobSpec | None) -> bool:

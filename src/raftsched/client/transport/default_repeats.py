@@ -1,0 +1,77 @@
+"""Recognizes the repeat of a request that an application with another default retry policy has made first.
+
+During a rollout from `Worker` to `App`, two processes send the same call under one request id, with different policies.
+`repeats.py` accepts that where it can compare the stored job with the request. It cannot for a job key, a named
+schedule, a workflow, or a job that was changed or removed since. So the request is sent again as the other application
+would have sent it, and the node compares the two as usual.
+"""
+
+import copy
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import TypeVar
+
+from raftsched.client.errors import IdempotencyConflict, JobNotFound, PermissionDenied, UnknownName
+from raftsched.client.messages import convert
+from raftsched.client.messages.default_retry import DefaultRetry
+from raftsched.client.messages.task_payloads import RetrySource
+from raftsched.client.types.values import JobSpec
+from raftsched.v1 import job_pb2
+
+Request = TypeVar("Request")
+Response = TypeVar("Response")
+
+
+async def repeat_with_other_defaults(
+    conflict: IdempotencyConflict,
+    send: Callable[[Request], Awaitable[Response]],
+    request: Request,
+    *,
+    jobs_of: Callable[[Request], Sequence[job_pb2.Job]],
+    sources: Sequence[RetrySource],
+    read: Callable[[int], Awaitable[job_pb2.Job]],
+) -> Response:
+    """Returns the response to the first request, or raises `conflict` if this request differs in more than the default.
+
+    `sources` has an item for each job of the request. `read` returns the stored job for a position among them.
+    """
+    positions = [at for at, source in enumerate(sources) if source != "own"]
+    if not positions:
+        raise conflict
+    # The quick policy follows from the usual one, but not the other way round.
+    telling = min(positions, key=lambda at: sources[at] == "quick")
+    tried = [request]
+    async with aclosing(_candidates(lambda: read(telling))) as candidates:
+        async for default in candidates:
+            again = copy.deepcopy(request)
+            jobs, messages = jobs_of(again), {source: _job_with(default, source) for source in set(sources)}
+            for at in positions:
+                jobs[at].ClearField("retry")
+                jobs[at].MergeFrom(messages[sources[at]])
+            if again not in tried:
+                tried.append(again)
+                try:
+                    return await send(again)
+                except IdempotencyConflict:
+                    continue
+    raise conflict
+
+
+async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenerator[DefaultRetry, None]:
+    """Yields the defaults of `Worker`, of `App`, and of the `App(retry=...)` that the stored job suggests."""
+    yield DefaultRetry()
+    yield DefaultRetry.of(None)
+    try:
+        stored = convert.job_value(await read()).retry
+    except (JobNotFound, UnknownName, PermissionDenied):
+        return
+    yield DefaultRetry.of(stored)
+    # A stored policy has a `max_backoff` even if its request had none.
+    yield DefaultRetry.of(replace(stored, max_backoff=None))
+
+
+def _job_with(default: DefaultRetry, source: RetrySource) -> job_pb2.Job:
+    """Returns a message with nothing but the policy."""
+    job = convert.job_message(JobSpec("task", retry=default.policy(source)), "")
+    return job_pb2.Job(retry=job.retry if job.HasField("retry") else None)
