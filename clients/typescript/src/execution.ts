@@ -20,13 +20,20 @@ import {
   UpstreamState,
 } from "./gen/raftsched/v1/worker_pb.js";
 import { mask } from "./masking.js";
-import { checkOptions, checkType } from "./options.js";
+import { checkOptions, checkType, type Shape } from "./options.js";
 import type { Batch } from "./session/batch.js";
 import { withoutBigints } from "./stringify.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
 import { type Decoder, decodeResult, encodeResult } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
+const STEP_OPTIONS: Shape<StepOptions<unknown>> = {
+  decode: "a function",
+  errors: "a list of classes",
+  retry: "an object",
+  maxAttempts: "a number",
+  backoffMs: "a number",
+};
 
 /** Identifies work that should be done only once. */
 export interface Key {
@@ -234,6 +241,20 @@ export class Execution {
   }
 
   /**
+   * Sleeps for up to a year, without using a slot or an attempt. Like `wait`, it throws Suspended, and the handler
+   * starts again from its first line when the time has passed. The time counts from the first run that came here.
+   * Needs cluster level 5.
+   */
+  sleep(durationMs: number): Promise<void> {
+    return this.#flow.sleep({ durationMs });
+  }
+
+  /** Like `sleep`, until a time by this worker's clock. For a time that has passed, it resolves without suspending. */
+  sleepUntil(time: Date): Promise<void> {
+    return this.#flow.sleep({ time });
+  }
+
+  /**
    * Calls `work`, and remembers its result. When the handler starts again after a wait, a failure or a replay, this
    * returns that result instead. An error is remembered too, if the handler catches it and makes a further step, spawn
    * or wait. Otherwise, work that has failed or was interrupted is called again.
@@ -242,11 +263,17 @@ export class Execution {
    * A strict handler gets an error as StepFailed, unless the option `errors` lists its class.
    * Each step of a handler needs its own name. Spawns and waits are refused during a step, and in a strict handler so
    * is a step inside a step.
+   *
+   * With `retry`, or `maxAttempts` and `backoffMs`, the step is retried by its own policy, and the handler gets only
+   * the last try's error. If the handler ends with that error, the job is not retried. Between tries, the step throws
+   * Suspended like `sleep`. Beside other steps, inside a step, or with `atMostOnce`, it keeps its slot instead.
+   *
+   * @example await execution.step("charge", charge, { maxAttempts: 10, backoffMs: 5_000 });
    */
   async step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T> = {}): Promise<T> {
     checkType("work", work, "a function");
     const settings = typeof options === "function" ? { decode: options } : options;
-    checkOptions(settings, { decode: "a function", errors: "a list of classes" });
+    checkOptions(settings, STEP_OPTIONS);
     return this.#flow.steps.call(name, work, settings);
   }
 

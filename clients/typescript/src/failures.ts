@@ -85,6 +85,21 @@ export class JournalMismatch extends PermanentError {
   override name = "raftsched.JournalMismatch";
 }
 
+/**
+ * Makes the failure of a run permanent, whatever the class of the error that the handler has thrown (rules J14 and
+ * J15). The report has that error's class and text, with the note. Hooks and tests get the error itself.
+ */
+export class FinalFailure {
+  constructor(
+    readonly thrown: unknown,
+    readonly note: string,
+  ) {}
+}
+
+export function unwrapFinal(thrown: unknown): unknown {
+  return thrown instanceof FinalFailure ? thrown.thrown : thrown;
+}
+
 /** Node's own functions wrap a signal's reason in an AbortError. This returns the reason, if it is a Shutdown. */
 export function unwrapShutdown(thrown: unknown): unknown {
   return isError(thrown) && thrown.name === "AbortError" && thrown.cause instanceof Shutdown ? thrown.cause : thrown;
@@ -120,7 +135,11 @@ export type FailureReport = ReturnType<typeof failureOf>;
  */
 export function failureOf(thrown: unknown) {
   try {
-    return reportOf(thrown);
+    if (!(thrown instanceof FinalFailure)) return reportOf(thrown);
+    const report = reportOf(thrown.thrown);
+    // Lists of dead letters show only the first line.
+    const error = report.error.replace(/^.{0,3000}/, (line) => `${line} (${mask(thrown.note)})`).slice(0, 4096);
+    return { ...report, error, permanent: true, retryAfterMs: 0 };
   } catch (error) {
     return reportOf(new Error(`the thrown value cannot be reported: ${isError(error) ? error.message : "unknown"}`));
   }

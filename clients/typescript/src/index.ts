@@ -21,7 +21,7 @@ export type { WaitOptions } from "./flow/flow.js";
 export { StepFailed } from "./flow/step-errors.js";
 export type { StepOptions } from "./flow/steps.js";
 export { type Child, type JournalEntry, JournalEntryType, JournalOutcome } from "./gen/raftsched/v1/child_pb.js";
-export { DependencyRule, IfRunning, IfWaiting, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
+export { Backoff, DependencyRule, IfRunning, IfWaiting, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
 export type { JobOptions } from "./job-options.js";
 export type { NewSchedule, SavedSchedule, ScheduleOptions } from "./schedules.js";
 export { type HandlerOptions, type SendOptions, type Task, type TaskOptions, task } from "./task.js";

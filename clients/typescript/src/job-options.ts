@@ -86,12 +86,18 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
   job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;
   job.maxDelay = duration("maxDelayMs", maxDelayMs) ?? options.maxDelay;
   job.atMostOnceGrace = duration("atMostOnceGraceMs", atMostOnceGraceMs) ?? options.atMostOnceGrace;
-  if (maxAttempts !== undefined || backoffMs !== undefined) {
-    if (options.retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
-    job.retry = { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };
-  }
+  if (maxAttempts !== undefined || backoffMs !== undefined) job.retry = retryOf(options);
   checkMessage(JobSchema, job);
   return job;
+}
+
+/** A retry policy: either the protobuf message `retry`, or its two most common fields. */
+export type RetryOptions = Pick<JobOptions, "retry" | "maxAttempts" | "backoffMs">;
+
+export function retryOf({ retry, maxAttempts, backoffMs }: RetryOptions): JobInit["retry"] {
+  if (maxAttempts === undefined && backoffMs === undefined) return retry;
+  if (retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
+  return { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };
 }
 
 function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs, start }: JobOptions): JobInit["schedule"] {

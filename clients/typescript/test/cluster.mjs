@@ -220,6 +220,61 @@ test("a failed concurrent step is retried, although another has begun since", as
   assert.deepEqual([outcome, effects], [true, ["card", "next", "card"]]);
 });
 
+test("sleeps and the pauses of a step suspend the flow, and use no attempt", async () => {
+  const [attempts, seen, triesMs] = [[], [], []];
+  const { outcome, log } = await runFlow(true, async (execution) => {
+    attempts.push(execution.attempt);
+    await execution.sleepUntil(new Date(0));
+    const charge = () => triesMs.push(Date.now()) > 3 || assert.fail("down");
+    await execution.step("card", charge, { maxAttempts: 4, backoffMs: 100 }).catch(({ name }) => {
+      seen.push(name);
+      return execution.step("undo", assert.fail);
+    });
+    await execution.sleep(200);
+    return Date.now() - triesMs[0];
+  });
+  assert.ok(outcome >= 100 + 200 + 400 + 200 - 50, String(outcome));
+  assert.deepEqual([attempts, triesMs.length], [[1, 1, 1, 1, 1], 4]);
+  assert.deepEqual(new Set(seen), new Set(["raftsched.Waiting"]));
+  assert.match(log, /try 3 of 4 of the step "card" has failed, and the next follows in 400 ms: AssertionError: down/);
+});
+
+test("a step that begins while another goes to sleep gets the suspension, and runs later", async (t) => {
+  let tries = 0;
+  const { outcome } = await runFlow(true, (execution) => {
+    const call = execution.client.call.bind(execution.client);
+    const sleeping = new Promise((resolve) => {
+      if (tries) return resolve();
+      t.mock.method(execution.client, "call", (method, ...rest) => {
+        if (method.name === "CheckWait") resolve();
+        return call(method, ...rest);
+      });
+    });
+    return Promise.all([
+      execution.step("card", () => tries++ || assert.fail("down"), { backoffMs: 100 }),
+      sleeping.then(() => execution.step("other", () => "other")),
+    ]);
+  });
+  assert.deepEqual(outcome, [1, "other"]);
+});
+
+test("the job's policy repeats neither a last try nor a final error", async () => {
+  for (const [strict, policy, expected, message] of [
+    [true, { maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
+    [false, { maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
+    [true, {}, [1, 1], /RangeError: down .*"card" is final.*option retry/],
+  ]) {
+    let [runs, tries] = [0, 0];
+    const charge = () => ++tries && Promise.reject(new RangeError("down"));
+    const { outcome } = await runFlow(strict, (execution) => {
+      runs++;
+      return execution.step("card", charge, policy).finally(() => execution.step("undo", () => {}));
+    });
+    assert.match(outcome, message);
+    assert.deepEqual([runs, tries], expected);
+  }
+});
+
 test("handlers begin although the application has replaced its clock", async (context) => {
   const stop = new AbortController();
   const last = task("last", here);

@@ -13,12 +13,11 @@ import {
   Snooze,
   StepFailed,
   JournalEntryType as Type,
-  task,
-  Worker,
 } from "raftsched";
 import { failureOf } from "../dist/cjs/failures.js";
 import { identityOf, Journal } from "../dist/cjs/flow/journal.js";
 import { rebuildError, storeError } from "../dist/cjs/flow/step-errors.js";
+import { execution, gate } from "./flows.mjs";
 
 const words = (text) => text.match(/\S+/g) ?? [];
 /** A letter is a step, but `w` is a wait and `p` a patch. */
@@ -135,27 +134,6 @@ test("a stored error keeps its cause and its data, but no credentials, within th
   assert.deepEqual({ ...error }, { response: { status: 503 }, url: "***" });
   assert.deepEqual([error.message, error.cause.constructor, error.cause.code], ["€".repeat(1_365), Declined, 402]);
 });
-
-/** Runs attempts of one execution, each with its own code. */
-function execution(strict) {
-  const [journal, lines, flow] = [[], [], task("flow", { strict })];
-  const run = (code, options) =>
-    new Worker({ logger: { info() {}, warn: (line) => lines.push(line) } })
-      .handle(flow, (_, execution) => code(execution))
-      .test(flow, null, { journal, ...options });
-  return { journal, lines, run };
-}
-
-/** Returns a promise with a method that resolves it. */
-function gate() {
-  let open;
-  return Object.assign(
-    new Promise((resolve) => {
-      open = resolve;
-    }),
-    { open },
-  );
-}
 
 test("a caught error takes the same branch in every run", async () => {
   for (const [strict, errors, expected] of [

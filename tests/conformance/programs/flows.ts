@@ -23,6 +23,8 @@ interface Action {
   body?: Action[];
   otherwise?: Action[];
   ms?: number;
+  tries?: number;
+  until?: boolean;
   fast?: boolean;
   allow?: boolean;
   any?: boolean;
@@ -71,14 +73,17 @@ class Run {
 
   async #act(action: Action): Promise<unknown> {
     const { execution } = this;
-    const { name, id, names = [], body = [], otherwise } = action;
+    const { name, id, names = [], body = [], otherwise, ms = 0 } = action;
     switch (action.do) {
       case "ask":
         return this.#note(await this.answer(id));
       case "step": {
         const work = () => new Run(this.flow, execution).run(body).then(() => this.answer(id));
-        return this.#note(await execution.step(name, work, { errors: [Declined] }));
+        const policy = action.tries ? { maxAttempts: action.tries, backoffMs: ms } : {};
+        return this.#note(await execution.step(name, work, { errors: [Declined], ...policy }));
       }
+      case "sleep":
+        return action.until ? execution.sleepUntil(new Date(Date.now() + ms)) : execution.sleep(ms);
       case "spawn": {
         const { handler, queue } = execution.job;
         const jobs = names.map((payload) => ({ handler, queue, payload, maxAttempts: 20 }));

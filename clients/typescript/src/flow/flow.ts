@@ -1,10 +1,10 @@
-/** The spawns, waits and patches of one run of a handler, and the checks at its end. */
+/** The spawns, waits, sleeps and patches of one run of a handler, and the checks at its end. */
 
 import { create } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
 import type { NewJob } from "../client.js";
 import { invalid } from "../errors.js";
-import { failureOf, PermanentError, Snooze, Suspended, WaitTimeout } from "../failures.js";
+import { FinalFailure, failureOf, PermanentError, Shutdown, Snooze, Suspended, WaitTimeout } from "../failures.js";
 import {
   ChildService,
   type JournalEntry,
@@ -17,11 +17,13 @@ import { duration } from "../job-options.js";
 import { checkOptions, checkType } from "../options.js";
 import { type Decoder, decodeStored } from "../values.js";
 import { Children, failureOfWait, type Items, pagesOf } from "./children.js";
-import { identityOf } from "./journal.js";
+import { identityOf, SLEEP_SIGNAL } from "./journal.js";
 import { within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
 import { checkName, lateCall, permanentIf, Run, type RunSettings } from "./run.js";
+import { sleep, timeoutMsOf } from "./sleeps.js";
 import { Steps } from "./steps.js";
+import type { StepFailure } from "./unhandled.js";
 
 export interface WaitOptions {
   /** Throws WaitTimeout this long after the first run reached the wait, and again in later runs. Default: never. */
@@ -96,6 +98,18 @@ export class Flow {
     });
   }
 
+  sleep(end: { durationMs: number } | { time: Date }): Promise<void> {
+    return this.#wait(async () => {
+      const timeoutMs = timeoutMsOf(end);
+      this.#run.requireJournal("a sleep");
+      const identity = identityOf({ type: Type.WAIT, signals: [SLEEP_SIGNAL] });
+      const repeat = this.#repeats.get(identity) ?? 0;
+      await sleep(this.#run, SLEEP_SIGNAL, repeat, timeoutMs);
+      this.#repeats.set(identity, repeat + 1);
+      this.#run.unhandled.onWait([]);
+    });
+  }
+
   async patched(name: string): Promise<boolean> {
     checkName("patch", name);
     this.#run.admit(this.steps.mayBeInside);
@@ -124,29 +138,33 @@ export class Flow {
     if (ended) return ended;
     // A later call would make the cluster take the failures for handled again.
     run.end(lateCall());
+    let failure = thrown;
     try {
-      const { steps: unhandledSteps, spawns: unhandledSpawns, unrecognized } = run.unhandled.behind(thrown);
+      const { steps: unhandledSteps, spawns: unhandledSpawns, unrecognized, final } = run.unhandled.behind(thrown);
+      if (final && !unrecognized) failure = asFinal(thrown, final);
       if (unhandledSteps.length || unhandledSpawns.length) {
         await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
       }
-      if (!unrecognized) return thrown instanceof Snooze ? await this.#checkSnooze(thrown, unhandledSteps) : thrown;
+      if (!unrecognized) return thrown instanceof Snooze ? await this.#checkSnooze(thrown, unhandledSteps) : failure;
       // The handler is not at fault, so it gets an original error again without using an attempt.
       const text = `the step "${unrecognized}" runs again, since its error's class is unknown; add the option errors`;
       await run.warn(text);
       return new Snooze(1, text);
     } catch (error) {
       this.#logUnsent(error);
-      return thrown;
+      return failure;
     }
   }
 
   /**
    * `Promise.all` rejects while its other steps are in progress, and a retry would repeat those. Only a strict run
-   * waits for them, because another handler may rely on `Promise.race` to abandon a step that hangs.
+   * waits for them, because another handler may rely on `Promise.race` to abandon a step that hangs. A run
+   * that hands over lets its steps finish too (rule J5).
    */
   #close(): Promise<void> {
-    this.#run.closed = true;
-    return (this.#run.settings.strict ? this.steps.called : this.steps.unclaimed).ended();
+    const run = this.#run;
+    run.close();
+    return (run.settings.strict || run.ended instanceof Shutdown ? this.steps.called : this.steps.unclaimed).ended();
   }
 
   /** Applies rule J11, and returns the error to report. */
@@ -264,4 +282,15 @@ export class Flow {
       throw permanentIf(status.INVALID_ARGUMENT, error);
     }
   }
+}
+
+/** Returns what to report for an error that comes from this failure, so that the job is not retried. */
+function asFinal(thrown: unknown, { name, isLastTry }: StepFailure): unknown {
+  const { permanent, snooze } = failureOf(thrown);
+  if (permanent || snooze) return thrown;
+  if (isLastTry) return new FinalFailure(thrown, `the retry policy of the step "${name}" allows no further try`);
+  const note =
+    `the error of the step "${name}" is final, because the handler went on after it; give the step a retry policy, ` +
+    "with its option retry or maxAttempts, to retry it before the handler sees its error";
+  return new FinalFailure(thrown, note);
 }

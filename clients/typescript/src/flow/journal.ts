@@ -4,6 +4,8 @@ import { timestampMs } from "@bufbuild/protobuf/wkt";
 import { type JournalEntry, JournalOutcome, JournalEntryType as Type } from "../gen/raftsched/v1/child_pb.js";
 
 const RECENT_PATCH_MS = 3_600_000;
+/** The reserved signal of a sleep. That of a step's pause continues with a slash and the step's name. */
+export const SLEEP_SIGNAL = "raftsched.sleep";
 
 /** The fields that identify a call in every run. */
 export type Call = Pick<JournalEntry, "type"> &
@@ -35,9 +37,13 @@ export class Journal {
     this.newestSteps = new Map(entries.filter(({ type }) => type === Type.STEP).map((entry) => [entry.name, entry]));
   }
 
+  find(call: Call): JournalEntry | undefined {
+    return this.#byIdentity.get(identityOf(call));
+  }
+
   /** Notes that the run makes this call, and returns its entry if it has one. */
   reach(call: Call): JournalEntry | undefined {
-    const entry = this.#byIdentity.get(identityOf(call));
+    const entry = this.find(call);
     if (entry) this.onRecorded(entry);
     return entry;
   }
@@ -122,6 +128,10 @@ export function isSettled({ outcome, handled }: JournalEntry): boolean {
   return handled || outcome === JournalOutcome.DONE || outcome === JournalOutcome.RESULT_LOST;
 }
 
+export function isSleep(signal: string): boolean {
+  return signal === SLEEP_SIGNAL || signal.startsWith(`${SLEEP_SIGNAL}/`);
+}
+
 export function identityOf({ type, name = "", repeat = 0, throughSpawn = 0, failFast, signals = [] }: Call): string {
   return `${type} ${repeat} ${type === Type.WAIT ? JSON.stringify([throughSpawn, !!failFast, signals]) : name}`;
 }
@@ -129,5 +139,8 @@ export function identityOf({ type, name = "", repeat = 0, throughSpawn = 0, fail
 export function describe({ type, name = "", signals = [] }: Call): string {
   if (type === Type.CANCEL) return `the cancel of the spawn "${name}"`;
   if (type !== Type.WAIT) return `the ${Type[type]?.toLowerCase()} "${name}"`;
+  const [signal = ""] = signals;
+  if (signal === SLEEP_SIGNAL) return "the sleep";
+  if (isSleep(signal)) return `the pause of the step "${signal.slice(SLEEP_SIGNAL.length + 1)}"`;
   return signals.length ? `the wait for the signal "${signals.join('" or "')}"` : "the wait for children";
 }

@@ -2,9 +2,10 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
+import { pause } from "../channels.js";
 import type { Client } from "../client.js";
 import { isFromNetwork, isRetryable, RaftschedError } from "../errors.js";
-import { JournalMismatch, PermanentError, Snooze } from "../failures.js";
+import { type FailureReport, JournalMismatch, PermanentError, Snooze } from "../failures.js";
 import { ChildService, type JournalEntry, JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
 import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "../gen/raftsched/v1/dedup_pb.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
@@ -17,6 +18,8 @@ import { Unhandled } from "./unhandled.js";
 const MAX_NAME = 150;
 const FULL_DISKS_SNOOZE_MS = 30_000;
 const OLD_CODE_SNOOZE_MS = 5_000;
+/** A timer of Node.js fires at once if it is longer. */
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 export interface Cluster extends Pick<Client, "call"> {
   claim(
@@ -42,7 +45,11 @@ export interface RunSettings {
   readonly hasJournal: boolean;
   readonly hasEntries: boolean;
   readonly allowsLargeSteps: boolean;
+  /** Set in a handler's test, where a step's pause takes no time. */
+  readonly skipsPauses?: boolean;
   log(text: string): void;
+  /** Is told of each failed try of a step that the handler does not see. */
+  onRetry?(text: string, failure: FailureReport): void;
 }
 
 export class Run {
@@ -58,6 +65,8 @@ export class Run {
   readonly unhandled: Unhandled;
   #reading?: Promise<void>;
   #warning?: Promise<unknown>;
+  /** Aborts when the run is ended or abandons its steps. The first pause makes it. */
+  #over?: AbortController;
 
   constructor(readonly settings: RunSettings) {
     this.lease = { executionId: settings.execution.id, token: settings.execution.token };
@@ -75,7 +84,34 @@ export class Run {
   /** Ends the run, unless it has ended already. Returns the error to throw. */
   end(error: unknown): unknown {
     this.ended ??= error;
+    this.#over?.abort();
     return this.ended;
+  }
+
+  close(): void {
+    this.closed = true;
+    if (this.abandonsSteps) this.#over?.abort();
+  }
+
+  /** Whether the handler has ended, and its outcome is reported without waiting for its steps (rule J10). */
+  get abandonsSteps(): boolean {
+    return this.closed && !this.settings.strict;
+  }
+
+  /** Whether the run should move to another worker. One that starts at most once cannot. */
+  get isHandingOver(): boolean {
+    const { draining, job } = this.settings.execution;
+    return draining.aborted && !job.atMostOnceGraceMs;
+  }
+
+  /** Waits in the handler's slot, but only until the run is ended or stopped, hands over, or abandons its steps. */
+  async pause(ms: number): Promise<void> {
+    if (this.ended || this.abandonsSteps || this.settings.skipsPauses) return;
+    const { signal, draining, job } = this.settings.execution;
+    this.#over ??= new AbortController();
+    const early = AbortSignal.any([this.#over.signal, signal, ...(job.atMostOnceGraceMs ? [] : [draining])]);
+    for (let leftMs = ms; leftMs >= 0; leftMs -= LONGEST_TIMER_MS)
+      await pause(Math.min(leftMs, LONGEST_TIMER_MS), early);
   }
 
   /** Throws unless the run may make another call. */

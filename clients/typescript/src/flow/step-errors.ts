@@ -50,17 +50,32 @@ interface Details {
 /** The prototypes of the errors that steps have thrown in this process, by the names of all their classes. */
 const seen = new Map<string, object>();
 
-export function storeError(thrown: unknown): StoredError {
+/** What a step's retry policy has decided about a failed try. It is stored with the error (rule J14). */
+export interface Verdict {
+  /** The step is tried again after this pause. */
+  pauseMs?: number;
+  isLastTry?: true;
+}
+
+export function verdictOf(stored?: StoredError): Verdict {
+  const details = (stored && parseIfJson(stored.details)) as { pause_ms?: number; last_try?: true } | undefined;
+  return { pauseMs: details?.pause_ms, isLastTry: details?.last_try };
+}
+
+export function storeError(thrown: unknown, { pauseMs, isLastTry }: Verdict = {}): StoredError {
+  // The Python SDK has the same name for the pause.
+  const verdict = { pause_ms: pauseMs, last_try: isLastTry };
   const { errorClass = "Error", error } = failureOf(thrown);
+  const withoutError = Buffer.from(pauseMs !== undefined || isLastTry ? JSON.stringify(verdict) : "");
   try {
     for (const limits of LIMITS) {
-      const details = Buffer.from(JSON.stringify({ $error: detailsOf(thrown, limits, []) }));
+      const details = Buffer.from(JSON.stringify({ ...verdict, $error: detailsOf(thrown, limits, []) }));
       if (details.length <= MAX_DETAILS_BYTES) return { errorClass, message: messageOf(thrown), details };
     }
-    return { errorClass, message: messageOf(thrown), details: new Uint8Array() };
+    return { errorClass, message: messageOf(thrown), details: withoutError };
   } catch (problem) {
     // The step's failure must be recorded, even if the thrown value refuses to be read.
-    return { errorClass, message: messageOf(`${error}\n${failureOf(problem).error}`), details: new Uint8Array() };
+    return { errorClass, message: messageOf(`${error}\n${failureOf(problem).error}`), details: withoutError };
   }
 }
 

@@ -1,16 +1,26 @@
-/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6. */
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6 and J14. */
 
 import { isUint8Array } from "node:util/types";
-import { isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
+import { timestampMs } from "@bufbuild/protobuf/wkt";
+import { status } from "@grpc/grpc-js";
+import { failureOf, isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
 import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
+import type { RetryOptions } from "../job-options.js";
 import { type Decoder, decodeStored, encodeResult, json, MAX_SMALL_RESULT_BYTES, MAX_STEP_BYTES } from "../values.js";
+import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { isWithin, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
-import { checkName, outcomeOfRefusal, type Run } from "./run.js";
-import { type ErrorClass, rebuildError, type StoredError, storeError } from "./step-errors.js";
+import { checkName, outcomeOfRefusal, permanentIf, type Run } from "./run.js";
+import { sleep } from "./sleeps.js";
+import { type ErrorClass, rebuildError, type StoredError, storeError, verdictOf } from "./step-errors.js";
+import { policyOf, type StepPolicy, Tries } from "./step-retries.js";
 
-export interface StepOptions<T> {
+/**
+ * `retry`, or `maxAttempts` and `backoffMs`, give the step its own retry policy, and mean what they mean for a job.
+ * Without them, a step has one try in each run.
+ */
+export interface StepOptions<T> extends RetryOptions {
   /** Reads the result. Default: `json()`. */
   decode?: Decoder<T>;
   /**
@@ -22,8 +32,10 @@ export interface StepOptions<T> {
 
 interface Step {
   readonly name: string;
-  /** Final once `#reach` has resolved. */
+  /** That of the current try, once `#reach` has resolved. */
   repeat: number;
+  readonly policy?: StepPolicy;
+  tries: Tries;
   readonly work: () => unknown;
   readonly errors: readonly ErrorClass[];
   readonly overlap: Overlap;
@@ -32,6 +44,9 @@ interface Step {
   readonly nested: boolean;
 }
 
+/** How a claimed step has ended if it has neither a result nor an error for the handler. */
+type Interruption = "slept" | "handing over";
+
 export class Steps {
   /** The steps that the handler has called, until they have ended. */
   readonly called = new Pending();
@@ -39,6 +54,13 @@ export class Steps {
   readonly unclaimed = new Pending();
   /** The steps that were allowed to begin, until their outcomes are stored. */
   readonly #begun = new Pending();
+  /**
+   * The step that is recording a pause and checking its sleep, or passing those of earlier runs. Other steps wait for
+   * it, because the sleep may suspend the run, and because they come after its entries in the journal.
+   */
+  readonly #sleeping = new Pending();
+  /** The names of the steps that have succeeded and may be inner ones, in the order of their ends. */
+  readonly #innerSuccesses: string[] = [];
   /** Counts each name's errors that are in the journal. */
   readonly #repeats = new Map<string, number>();
   /**
@@ -53,7 +75,8 @@ export class Steps {
     return this.#earlier > 0 || isWithin(this);
   }
 
-  async call<T>(name: string, work: () => unknown, { decode, errors }: StepOptions<T>): Promise<T> {
+  async call<T>(name: string, work: () => unknown, options: StepOptions<T>): Promise<T> {
+    const { decode, errors } = options;
     const { run, mayBeInside: mayBeInner } = this;
     checkName("step", name);
     run.admit(mayBeInner);
@@ -63,15 +86,30 @@ export class Steps {
       const advice = "call it from the handler itself";
       throw run.end(new PermanentError(`${refused}, because a later run could skip it unnoticed: ${advice}`));
     }
+    const policy = this.#policyOf(options);
     let answer: JournalEntry | undefined;
     const outcome = run.overlaps.during("step", name, async (overlap) => {
       const repeat = this.#repeats.get(name) ?? 0;
-      const step = { name, repeat, work, errors: errors ?? [], overlap, mayBeInner, nested };
-      const { entry, settled } = await this.unclaimed.add(this.#reach(step));
-      answer = settled;
-      return settled ? this.#recall(step, settled) : this.#begin(step, entry);
+      const step = {
+        name,
+        repeat,
+        policy,
+        tries: new Tries(),
+        work,
+        errors: errors ?? [],
+        overlap,
+        mayBeInner,
+        nested,
+      };
+      for (;;) {
+        const { entry, settled } = await this.unclaimed.add(this.#reach(step));
+        answer = settled;
+        const result = settled ? this.#recall(step, settled) : await this.#begin(step, entry);
+        if (result !== "slept") return result;
+      }
     });
     const result = await this.called.add(outcome).finally(() => answer && run.order.turn(answer));
+    if (mayBeInner && !run.settings.strict) this.#innerSuccesses.push(name);
     run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
       // The first run decodes the value too, so that it sees what later runs will see.
@@ -81,19 +119,58 @@ export class Steps {
     }
   }
 
+  #policyOf(options: RetryOptions): StepPolicy | undefined {
+    try {
+      const policy = policyOf(options);
+      if (policy) this.run.requireJournal("a step's retry policy");
+      return policy;
+    } catch (error) {
+      throw permanentIf(status.INVALID_ARGUMENT, error);
+    }
+  }
+
+  async #reach(step: Step): ReturnType<Run["reach"]> {
+    await this.run.read();
+    while (this.#sleeping.size) {
+      await this.#sleeping.ended();
+      if (this.run.ended) throw this.run.ended;
+    }
+    const first = this.run.journal.find({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
+    const reaching = this.#passEarlierTries(step);
+    return first && isSettled(first) && verdictOf(first.error).pauseMs !== undefined
+      ? this.#sleeping.add(reaching)
+      : reaching;
+  }
+
   /**
+   * The journal decides whether a failure is followed by a pause and another try, whatever the step's policy is now.
+   *
    * A handler that is not strict may have called the step again because it recognized the error's class. If this
    * process lacks that class, the call continues with the next of those tries.
    */
-  async #reach(step: Step): ReturnType<Run["reach"]> {
+  async #passEarlierTries(step: Step): ReturnType<Run["reach"]> {
     for (; ; step.repeat++) {
       const found = await this.run.reach({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
       // This run does not make the call that got this failure (rule J1).
       if (found.entry && this.run.journal.isInSettledCall(found.entry) && !this.run.overlaps.active.spawn) continue;
+      const { pauseMs } = verdictOf(found.settled?.error);
+      if (pauseMs !== undefined) {
+        step.tries.add(pauseMs, found.settled?.startTime && timestampMs(found.settled.startTime));
+        await this.#sleep(step, pauseMs);
+        continue;
+      }
       const wasRetried = found.settled?.handled && !this.run.journal.newestSteps.get(step.name)?.handled;
       if (!wasRetried || this.run.settings.strict) return found;
       if (!rebuildError(found.settled?.error as StoredError, step.errors, false).lacksClass) return found;
+      step.tries = new Tries();
     }
+  }
+
+  #sleep({ name, repeat }: Step, pauseMs: number): Promise<void> {
+    // The handler must not take a refused sleep for the step's failure (rule J4).
+    return sleep(this.run, `${SLEEP_SIGNAL}/${name}`, repeat, pauseMs).catch((error) =>
+      Promise.reject(this.run.end(error)),
+    );
   }
 
   #recall({ name, repeat, errors, nested }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
@@ -103,26 +180,78 @@ export class Steps {
     }
     const rebuilt = rebuildError(error as StoredError, errors, this.run.settings.strict);
     this.#repeats.set(name, repeat + 1);
-    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent, nested });
+    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent, nested, isLastTry: verdictOf(error).isLastTry });
     throw rebuilt.error;
   }
 
-  async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
-    const { signal, draining, job } = this.run.settings.execution;
-    if (signal.aborted) throw this.run.end(signal.reason);
-    // A run that starts at most once cannot move to another worker.
-    if (draining.aborted && !step.mayBeInner && !job.atMostOnceGraceMs) {
-      await this.#begun.ended();
-      throw this.run.end(new Shutdown());
+  async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "slept"> {
+    const { execution, strict } = this.run.settings;
+    if (execution.signal.aborted) throw this.run.end(execution.signal.reason);
+    if (!this.run.isHandingOver || step.mayBeInner) {
+      const outcome = await this.#begun.add(this.#perform(step, entry));
+      if (outcome !== "handing over") return outcome;
     }
-    return this.#begun.add(this.#perform(step, entry));
+    // An inner step must not wait for the step around it.
+    if (strict || !step.mayBeInner) await this.#begun.ended();
+    throw this.run.end(new Shutdown());
   }
 
-  async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
+  async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array | Interruption> {
     if (entry?.concurrent) step.overlap.concurrent = true;
     const remembered = await this.unclaimed.add(this.#claim(step, entry));
     if (remembered) return remembered;
-    const value = await this.#work(step).catch((thrown) => this.#fail(step, thrown));
+    for (;;) {
+      const innerBefore = this.#innerSuccesses.length;
+      const tried = await this.#work(step).then(
+        (value) => ({ value }),
+        (thrown: unknown) => ({ thrown }),
+      );
+      if ("value" in tried) return this.#succeed(step, tried.value);
+      const interruption = await (step.policy
+        ? this.#pause(step, step.policy, tried.thrown)
+        : this.#fail(step, tried.thrown));
+      if (interruption) return interruption;
+      for (const name of this.#innerSuccesses.slice(innerBefore)) this.run.overlaps.allowAgain(name);
+    }
+  }
+
+  /** Follows a failed try of a step that has a policy. Resolves to nothing if the next try uses the same claim. */
+  async #pause(step: Step, policy: StepPolicy, thrown: unknown): Promise<Interruption | undefined> {
+    const { run } = this;
+    const { signal, job } = run.settings.execution;
+    const error = unwrapShutdown(thrown);
+    if (run.ended || signal.aborted) return this.#fail(step, thrown);
+    if (error instanceof Shutdown) return "handing over";
+    const isInPlace = step.overlap.concurrent || step.nested || !!job.atMostOnceGraceMs || run.closed;
+    const isSnooze = error instanceof Snooze;
+    // A test that skips pauses would never reach the time for which the step is waiting.
+    if (isSnooze && (!isInPlace || run.settings.skipsPauses)) throw run.end(error);
+    const failure = failureOf(thrown);
+    const pauseMs = isSnooze ? failure.retryAfterMs : step.tries.pauseMsAfter(failure, policy);
+    if (pauseMs === undefined) return this.#fail(step, thrown, true);
+    if (!isSnooze) {
+      step.tries.add(pauseMs);
+      const which = `try ${step.tries.count} of ${policy.maxAttempts} of the step "${step.name}"`;
+      run.settings.onRetry?.(`${which} has failed, and the next follows in ${pauseMs} ms`, failure);
+    }
+    if (!isInPlace) {
+      await this.unclaimed.add(this.#sleeping.add(this.#recordAndSleep(step, thrown, pauseMs)));
+      return "slept";
+    }
+    await run.pause(pauseMs);
+    if (run.ended || signal.aborted) throw run.end(signal.reason);
+    // The handler has ended without this step. Its entry stays pending, so a later run tries it again.
+    if (run.abandonsSteps) throw thrown;
+    return run.isHandingOver ? "handing over" : undefined;
+  }
+
+  async #recordAndSleep(step: Step, thrown: unknown, pauseMs: number): Promise<void> {
+    await this.#complete(step, { error: storeError(thrown, { pauseMs }) });
+    await this.#sleep(step, pauseMs);
+    this.#repeats.set(step.name, ++step.repeat);
+  }
+
+  async #succeed(step: Step, value: unknown): Promise<Uint8Array> {
     let result: Uint8Array;
     try {
       const maxBytes = this.run.settings.allowsLargeSteps ? MAX_STEP_BYTES : MAX_SMALL_RESULT_BYTES;
@@ -161,18 +290,18 @@ export class Steps {
     }
   }
 
-  async #fail(step: Step, original: unknown): Promise<never> {
+  async #fail(step: Step, original: unknown, isLastTry?: true): Promise<never> {
     const { name, repeat, errors, overlap, nested } = step;
     const { strict, hasJournal, execution } = this.run.settings;
     const isSnooze = unwrapShutdown(original) instanceof Snooze;
     this.run.unhandled.hasCallSnoozed ||= isSnooze;
     if (!hasJournal || this.run.ended || execution.signal.aborted || isSnooze) throw original;
-    const stored = storeError(original);
+    const stored = storeError(original, { isLastTry });
     await this.#complete(step, { error: stored });
     this.#repeats.set(name, repeat + 1);
     const error = strict ? rebuildError(stored, errors, strict).error : original;
     if (strict && isError(original)) (error as Error).stack = original.stack;
-    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, nested });
+    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, nested, isLastTry });
     throw error;
   }
 

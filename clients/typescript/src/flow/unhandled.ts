@@ -1,4 +1,4 @@
-/** Decides which failures a run has gone past without handling them, by rules J9 to J11. */
+/** Decides which failures a run has gone past without handling them, by rules J9 to J11, J14 and J15. */
 
 import { isError, WaitTimeout } from "../failures.js";
 import { JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
@@ -16,6 +16,8 @@ export interface StepFailure {
   nested: boolean;
   /** Whether `error` was rebuilt without its class. */
   lacksClass?: boolean;
+  /** Whether the step has a retry policy, which allows no further try. */
+  isLastTry?: boolean;
 }
 
 export class Unhandled {
@@ -81,14 +83,16 @@ export class Unhandled {
   /**
    * Returns the steps and spawns to name when the handler has thrown this. `unrecognized` is a step whose error an
    * earlier run has caught, and which this run may have let pass only because the error has lost its class.
+   * `final` is a failure because of which the job must not be retried.
    */
-  behind(thrown: unknown): { steps: string[]; spawns: number[]; unrecognized?: string } {
+  behind(thrown: unknown): { steps: string[]; spawns: number[]; unrecognized?: string; final?: StepFailure } {
     const sources = addWithCauses(new Set(), thrown);
     // An outer step fails after its inner step, and its original error leads to the inner step's.
     for (const step of this.#steps.toReversed()) {
       if (sources.has(step.error) && "original" in step) addWithCauses(sources, step.original);
     }
     let steps = this.#steps.filter(({ error }) => sources.has(error));
+    const final = this.#finalAmong(steps);
     const unrecognized = this.strict ? undefined : steps.find(({ lacksClass }) => lacksClass)?.name;
     let spawns = this.#children
       .filter(({ error, calls }) => sources.has(error) && (!this.strict || calls === this.#calls))
@@ -103,7 +107,20 @@ export class Unhandled {
       steps: [...new Set(mayBeHandled.map(({ name }) => name))].slice(-MAX_NAMED),
       spawns: [...new Set([...spawns, ...this.ignoredSpawns])].slice(-MAX_NAMED),
       unrecognized,
+      final,
     };
+  }
+
+  /** `sources` are the failures that the handler's error comes from. */
+  #finalAmong(sources: (StepFailure & { calls: number })[]): StepFailure | undefined {
+    const isUnhandled = (step: (typeof sources)[number]) => "original" in step && step.calls === this.#calls;
+    const wouldRunAgain = (step: (typeof sources)[number]) => !this.strict || step.concurrent || isUnhandled(step);
+    const exhausted = sources.find((step) => step.isLastTry && wouldRunAgain(step));
+    if (exhausted) return exhausted;
+    // A retry can end differently if it calls a failed step again, such as a compensation or a fallback.
+    if (sources.some(wouldRunAgain) || this.#steps.some((step) => isUnhandled(step) && !step.isLastTry))
+      return undefined;
+    return sources[0];
   }
 }
 

@@ -88,6 +88,13 @@ export class Attempt implements AttemptState {
       allowsLargeSteps: this.#allowsLargeSteps,
       hasEntries: this.hasEntries,
       log: (text) => handlers.log("warn", text),
+      onRetry: (text, { errorClass, error }) => {
+        const { jobId, job } = this.execution;
+        handlers.failureLog.add(
+          `${errorClass} in ${job.handler}`,
+          () => `job ${jobId} (${job.handler}): ${text}: ${error}`,
+        );
+      },
     });
     return this.flow;
   }

@@ -1,7 +1,7 @@
 /** The application's code in a worker: its handlers, the middleware around them, and its error hooks. */
 
 import type { Execution } from "../execution.js";
-import { failureOf, PermanentError, Snooze } from "../failures.js";
+import { failureOf, PermanentError, Snooze, unwrapFinal } from "../failures.js";
 import { mask } from "../masking.js";
 import {
   type Decoder,
@@ -71,7 +71,7 @@ export class Handlers {
       () => `attempt ${attempt} of job ${jobId} (${job.handler}) failed: ${failure.error}`,
     );
     for (const hook of this.errorHooks) {
-      const pending: Promise<unknown> = (async () => hook(error, execution))()
+      const pending: Promise<unknown> = (async () => hook(unwrapFinal(error), execution))()
         .catch((thrown) => this.log("warn", `an error hook failed: ${failureOf(thrown).error}`))
         .finally(() => this.pendingHooks.delete(pending));
       this.pendingHooks.add(pending);

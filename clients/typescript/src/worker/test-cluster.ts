@@ -1,22 +1,25 @@
-/** Keeps dedup keys, steps and patches in memory, as a cluster does for one attempt. */
+/** Keeps dedup keys, steps, sleeps and patches in memory, as a cluster does for one attempt. */
 
 import { create } from "@bufbuild/protobuf";
-import { timestampFromMs, timestampMs, timestampNow } from "@bufbuild/protobuf/wkt";
-import { type Call, identityOf } from "../flow/journal.js";
+import { durationMs, type Timestamp, timestampFromMs, timestampMs, timestampNow } from "@bufbuild/protobuf/wkt";
+import { invalid } from "../errors.js";
+import { type Call, identityOf, isSleep } from "../flow/journal.js";
 import type { Cluster } from "../flow/run.js";
 import {
   type AmendJournalRequest,
+  type CheckWaitRequest,
   ChildService,
   type JournalEntry,
   JournalEntrySchema,
   JournalOutcome as Outcome,
   StepErrorSchema,
   JournalEntryType as Type,
+  WaitOutcome,
 } from "../gen/raftsched/v1/child_pb.js";
 
-export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry[]): Cluster {
+export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry[], atMostOnce: boolean): Cluster {
   const byIdentity = new Map(journal.map((entry) => [identityOf(entry), entry]));
-  /** The steps that have failed since this attempt last began one. */
+  /** The steps that have failed since this attempt last began a step or a sleep. */
   const failed: JournalEntry[] = [];
   let lastEndMs = journal.reduce((ms, { endTime }) => Math.max(ms, endTime ? timestampMs(endTime) : 0), Date.now());
 
@@ -51,10 +54,22 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
     return { patched: !!patch };
   }
 
+  /** A sleep is over at once. Its entry's `deadline` shows how long it would have lasted. */
+  function sleep({ signal, repeat, timeout }: CheckWaitRequest) {
+    if (atMostOnce) throw invalid("atMostOnce", "such a job cannot sleep, because its handler would start again");
+    for (const entry of failed.splice(0)) entry.handled = true;
+    const entry = entryOf({ type: Type.WAIT, signals: [signal], repeat });
+    const deadline = timestampFromMs(timestampMs(entry.startTime as Timestamp) + (timeout ? durationMs(timeout) : 0));
+    Object.assign(entry, { outcome: Outcome.DONE, deadline, endTime: timestampFromMs(++lastEndMs) });
+    return { outcome: WaitOutcome.DONE, entry };
+  }
+
   return {
     async call({ name }, request) {
       if (name === ChildService.method.getJournal.name) return { entries: structuredClone(journal) } as never;
       if (name === ChildService.method.amendJournal.name) return amend(request as object) as never;
+      const wait = request as object as CheckWaitRequest;
+      if (name === ChildService.method.checkWait.name && isSleep(wait.signal ?? "")) return sleep(wait) as never;
       throw new Error(`${name} needs a cluster: test this handler against \`raftsched dev\``);
     },
     async claim({ key = "", step }) {

@@ -5,7 +5,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import type { Client } from "../client.js";
 import { invalid } from "../errors.js";
 import { type AttemptState, type Backend, Execution } from "../execution.js";
-import { Shutdown, Snooze, unwrapShutdown } from "../failures.js";
+import { Shutdown, Snooze, unwrapFinal, unwrapShutdown } from "../failures.js";
 import { Flow } from "../flow/flow.js";
 import type { JournalEntry } from "../gen/raftsched/v1/child_pb.js";
 import { LeaseBatchSchema, UpstreamState } from "../gen/raftsched/v1/worker_pb.js";
@@ -31,7 +31,7 @@ export interface TestOptions {
   upstreams?: Record<string, unknown>;
   /** The completed dedup keys. Pass the same map to several attempts, and they share their keys. */
   keys?: Map<string, Uint8Array>;
-  /** Receives the steps and patches. Attempts that get the same array are runs of one execution. */
+  /** Receives the steps, sleeps and patches. Attempts that get the same array are runs of one execution. */
   journal?: JournalEntry[];
   /** Default: as the handler is registered, and false in `testExecution`. */
   strict?: boolean;
@@ -87,7 +87,7 @@ export async function testAttempt<R>(
     const error = unwrapShutdown(thrown);
     if (!(error instanceof Snooze || execution.signal.aborted)) handlers.onFailure(error, execution);
     await Promise.all(handlers.pendingHooks);
-    throw error;
+    throw unwrapFinal(error);
   }
 }
 
@@ -116,7 +116,7 @@ function runOf(
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });
   const backend: Backend = {
-    ...testCluster(options.keys ?? new Map(), options.journal ?? []),
+    ...testCluster(options.keys ?? new Map(), options.journal ?? [], !!atMostOnce),
     get client() {
       if (!options.client) throw invalid("client", "the handler uses execution.client, so the test must pass one");
       return options.client as Client;
@@ -134,6 +134,7 @@ function runOf(
     strict: options.strict ?? !!handlers?.byName.get(handler)?.strict,
     hasJournal: true,
     allowsLargeSteps: true,
+    skipsPauses: true,
     hasEntries: !!options.journal?.length,
     log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),
   });

@@ -1,0 +1,89 @@
+/** Checks a step's retry policy, and decides by it whether and when the step is tried again (rule J14). */
+
+import { create } from "@bufbuild/protobuf";
+import { type Duration, durationMs } from "@bufbuild/protobuf/wkt";
+import { invalid } from "../errors.js";
+import type { RetryRules } from "../failures.js";
+import { Backoff, RetryPolicySchema } from "../gen/raftsched/v1/job_pb.js";
+import { type RetryOptions, retryOf } from "../job-options.js";
+import { checkMessage } from "../options.js";
+import { YEAR_MS } from "./sleeps.js";
+
+const MAX_ATTEMPTS = 10_000;
+const MAX_BACKOFF_MS = 30 * 86_400_000;
+
+/** A retry policy with the defaults of a job's policy filled in. */
+export interface StepPolicy {
+  maxAttempts: number;
+  initialMs: number;
+  maxMs: number;
+  multiplier: number;
+  jitter: number;
+  backoff: Backoff;
+  maxElapsedMs: number;
+  nonRetryableErrors: readonly string[];
+}
+
+/** Returns the policy in a step's options, if they have one. Its bounds are those of a job's policy. */
+export function policyOf(options: RetryOptions): StepPolicy | undefined {
+  const given = retryOf(options);
+  if (!given) return undefined;
+  checkMessage(RetryPolicySchema, given, "retry");
+  const retry = create(RetryPolicySchema, given);
+  const { backoff, nonRetryableErrors } = retry;
+  const maxAttempts = between("maxAttempts", retry.maxAttempts === 0 ? 3 : retry.maxAttempts, 1, MAX_ATTEMPTS);
+  if (!Number.isInteger(maxAttempts)) throw invalid("retry.maxAttempts", "must be a whole number");
+  const initialMs = msOf("initialBackoff", retry.initialBackoff, 0, MAX_BACKOFF_MS) ?? 1_000;
+  const maxMs =
+    msOf("maxBackoff", retry.maxBackoff, retry.initialBackoff ? initialMs : 0, MAX_BACKOFF_MS) ??
+    Math.max(initialMs, 3_600_000);
+  const multiplier = between("multiplier", retry.multiplier === 0 ? 2 : retry.multiplier, 1, 100);
+  if (!(backoff in Backoff)) throw invalid("retry.backoff", "must be EXPONENTIAL, FIXED or LINEAR");
+  if (multiplier !== 2 && (backoff === Backoff.FIXED || backoff === Backoff.LINEAR)) {
+    throw invalid("retry.multiplier", "applies only to EXPONENTIAL; leave it unset");
+  }
+  const jitter = between("jitter", retry.jitter, 0, 1);
+  const maxElapsedMs = msOf("maxElapsed", retry.maxElapsed, 1, YEAR_MS) ?? Infinity;
+  return { maxAttempts, initialMs, maxMs, multiplier, jitter, backoff, maxElapsedMs, nonRetryableErrors };
+}
+
+/** The tries of one call of a step that have failed and were followed by a pause, in this run or in earlier ones. */
+export class Tries {
+  count = 0;
+  #firstMs = Date.now();
+  #pausedMs = 0;
+
+  /** `beganMs` is the start of the try, if an earlier run has made it. */
+  add(pauseMs: number, beganMs = Infinity): void {
+    this.count++;
+    this.#pausedMs += pauseMs;
+    this.#firstMs = Math.min(this.#firstMs, beganMs);
+  }
+
+  /** Returns the pause after the current try, which has failed. Returns nothing if that try was the last. */
+  pauseMsAfter(failure: RetryRules, policy: StepPolicy): number | undefined {
+    const { errorClass = "Error", errorBases, permanent, retryAfterMs } = failure;
+    const number = this.count + 1;
+    if (permanent || number >= policy.maxAttempts) return undefined;
+    if ([errorClass, ...errorBases].some((name) => policy.nonRetryableErrors.includes(name))) return undefined;
+    const pauseMs = retryAfterMs || backoffMs(policy, number);
+    // The pauses count even if the clock does not show them, as in a handler's test, which skips them.
+    const elapsedMs = Math.max(Date.now() - this.#firstMs, this.#pausedMs);
+    return elapsedMs + pauseMs > policy.maxElapsedMs ? undefined : pauseMs;
+  }
+}
+
+function backoffMs({ initialMs, maxMs, multiplier, jitter, backoff }: StepPolicy, number: number): number {
+  if (!initialMs) return 0;
+  const growth = backoff === Backoff.FIXED ? 1 : backoff === Backoff.LINEAR ? number : multiplier ** (number - 1);
+  return Math.round(Math.min(initialMs * growth, maxMs) * (1 - jitter * Math.random()));
+}
+
+function msOf(field: string, value: Duration | undefined, lowMs: number, highMs: number): number | undefined {
+  return value && between(field, durationMs(value), lowMs, highMs, " ms");
+}
+
+function between(field: string, value: number, low: number, high: number, unit = ""): number {
+  if (typeof value === "number" && value >= low && value <= high) return value;
+  throw invalid(`retry.${field}`, `must be from ${low} to ${high}${unit}`);
+}

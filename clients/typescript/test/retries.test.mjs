@@ -1,0 +1,290 @@
+/** Tests of sleeps, of the retry policies of steps, and of final errors, without a cluster. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
+import { Backoff, JournalMismatch, JournalOutcome, PermanentError, RetryAfter, Snooze } from "raftsched";
+import { failureOf } from "../dist/cjs/failures.js";
+import { Flow } from "../dist/cjs/flow/flow.js";
+import { testCluster } from "../dist/cjs/worker/test-cluster.js";
+import { execution } from "./flows.mjs";
+
+const DAY_MS = 86_400_000;
+
+const sleepsMs = (journal) =>
+  journal.filter(({ deadline }) => deadline).map((entry) => timestampMs(entry.deadline) - timestampMs(entry.startTime));
+
+/** Returns a step's function that throws these errors in turn, and then succeeds. It counts its calls in `tries`. */
+function failing(...errors) {
+  const work = () => (work.tries++ < errors.length ? Promise.reject(errors[work.tries - 1]) : "done");
+  return Object.assign(work, { tries: 0 });
+}
+const down = (times) => failing(...Array.from({ length: times }, (_, at) => new RangeError(`down ${at + 1}`)));
+
+/** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
+async function report(code, { strict = true, journal = [], job, hasJournal = true, ...signals } = {}) {
+  const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
+  const flow = new Flow({
+    execution: { id: 1n, jobId: 1n, token: 1n, idempotencyKey: "1@0", job: { ...job }, signal, draining },
+    cluster: testCluster(new Map(), journal, false),
+    strict,
+    hasJournal,
+    allowsLargeSteps: true,
+    hasEntries: journal.length > 0,
+    log: assert.fail,
+  });
+  const step = (name, work, options = {}) => flow.steps.call(name, work, options);
+  try {
+    return await code({ step, sleep: (durationMs) => flow.sleep({ durationMs }) });
+  } catch (error) {
+    return failureOf(await flow.onThrow(error));
+  }
+}
+
+test("every sleep has an entry, which a later run must reach", async () => {
+  const { run, journal } = execution(true);
+  async function code(x) {
+    for (const ms of [DAY_MS, 0, -1]) await x.sleep(ms);
+    await x.sleepUntil(new Date(0));
+    await x.sleepUntil(new Date(Date.now() + DAY_MS));
+  }
+  await run(code);
+  await run(code);
+  assert.deepEqual(
+    sleepsMs(journal).map((ms) => Math.round(ms / DAY_MS)),
+    [1, 0, 0, 0, 1],
+  );
+  await assert.rejects(
+    run(() => {}),
+    (error) => error instanceof JournalMismatch && /without reaching the sleep/.test(error.message),
+  );
+  await assert.rejects(
+    run((x) =>
+      code(x)
+        .then(() => x.step("a", () => {}))
+        .then(() => Promise.reject(new Snooze(7))),
+    ),
+    { delayMs: 7 },
+  );
+});
+
+test("a wrong sleep or policy is a permanent error that names its field", async () => {
+  const step = (options) => (x) => x.step("a", assert.fail, options);
+  for (const [code, message, options] of [
+    [(x) => x.sleep(366 * DAY_MS), /durationMs: .*a year/],
+    [(x) => x.sleep("5"), /durationMs: must be a number/],
+    [(x) => x.sleep(NaN), /durationMs: must be a number/],
+    [(x) => x.sleepUntil(Date.now()), /time: is not a valid Date/],
+    [(x) => x.sleepUntil(new Date("soon")), /time: is not a valid Date/],
+    [(x) => x.sleep(1), /atMostOnce/, { atMostOnce: true }],
+    [(x) => x.step("a", () => x.sleep(1)), /not allowed during a step/],
+    [step({ maxAttempts: -1 }), /maxAttempts: must be from 1/],
+    [step({ maxAttempts: 1.5 }), /maxAttempts: must be a whole/],
+    [step({ backoffMs: 31 * DAY_MS }), /initialBackoff: must be from 0/],
+    [step({ retry: {}, maxAttempts: 1 }), /retry: give either/],
+    [step({ retry: { attempts: 1 } }), /did you mean maxAttempts/],
+    [step({ retry: { maxBackoff: 5 } }), /retry.maxBackoff: must be an object/],
+    [step({ retry: { jitter: NaN } }), /retry.jitter/],
+    [step({ retry: { backoff: Backoff.FIXED, multiplier: 3 } }), /retry.multiplier/],
+  ]) {
+    await assert.rejects(execution(false, options).run(code), (error) => {
+      assert.match(error.message, message);
+      return error instanceof PermanentError;
+    });
+  }
+});
+
+test("sleeps and policies need a journal", async () => {
+  for (const code of [(x) => x.sleep(1), (x) => x.step("a", assert.fail, { maxAttempts: 2 })]) {
+    assert.match((await report(code, { strict: false, hasJournal: false })).error, /needs cluster level 5/);
+  }
+});
+
+test("a policy sets the pauses, and the handler gets only the last error", async () => {
+  const seconds = (count) => ({ seconds: BigInt(count) });
+  for (const [retry, work, expected, outcome] of [
+    [{}, down(2), [1, 2], "done"],
+    [{}, down(9), [1, 2], "down 3"],
+    [{ maxAttempts: 1 }, down(9), [], "down 1"],
+    [{ maxAttempts: 5, multiplier: 3, maxBackoff: seconds(10) }, down(9), [1, 3, 9, 10], "down 5"],
+    [{ initialBackoff: seconds(7_200) }, down(9), [7_200, 7_200], "down 3"],
+    [{ maxAttempts: 4, backoff: Backoff.LINEAR }, down(9), [1, 2, 3], "down 4"],
+    [{ backoff: Backoff.FIXED }, down(9), [1, 1], "down 3"],
+    [{ maxAttempts: 9, maxElapsed: seconds(14) }, down(9), [1, 2, 4], "down 4"],
+    [{ nonRetryableErrors: ["RangeError"] }, down(9), [], "down 1"],
+    [{}, failing(new Error(), new PermanentError("no")), [1], "no"],
+    [{ maxAttempts: 2 }, failing(new RetryAfter(60_000), new RetryAfter(1, "busy")), [60], "busy"],
+    [{}, failing(Object.assign(new Error(), { ...Array(5_000).fill(1) }), undefined), [1, 2], "done"],
+  ]) {
+    const { run, journal } = execution(true);
+    const code = (x) => x.step("a", work, { retry }).catch(({ message }) => x.step("b", () => message));
+    assert.deepEqual([await run(code), await run(code), work.tries], [outcome, outcome, expected.length + 1]);
+    assert.deepEqual(
+      sleepsMs(journal),
+      expected.map((count) => count * 1_000),
+    );
+  }
+});
+
+test("jitter only shortens a pause", async () => {
+  const { run, journal } = execution(true);
+  await run((x) => x.step("a", down(20), { retry: { maxAttempts: 21, backoff: Backoff.FIXED, jitter: 0.5 } }));
+  assert.ok(sleepsMs(journal).every((ms) => ms >= 500 && ms <= 1_000) && new Set(sleepsMs(journal)).size > 1);
+});
+
+test("the journal decides about earlier tries, whatever the policy is now", async () => {
+  for (const [first, later, expected] of [
+    [{ maxAttempts: 2 }, {}, "done"],
+    [{}, { maxAttempts: 2 }, "fallback"],
+  ]) {
+    const [{ run }, work] = [execution(true), down(1)];
+    const code = (policy) => (x) => x.step("a", work, policy).catch(() => x.step("b", () => "fallback"));
+    assert.deepEqual([await run(code(first)), await run(code(later))], [expected, expected]);
+  }
+});
+
+test("a snooze uses no try and cannot be caught, and the tries count on in the next run", async () => {
+  for (const [retry, ageMs, expected] of [
+    [{}, 0, "third"],
+    [{ maxElapsed: { seconds: 60n } }, 60_000, "second"],
+  ]) {
+    const { run, journal } = execution(true);
+    const work = failing(new Error("first"), new Snooze(7), new Error("second"), new Error("third"));
+    const code = (x) => x.step("a", work, { retry }).catch(({ message }) => message);
+    await assert.rejects(run(code), { delayMs: 7 });
+    journal[0].startTime = timestampFromMs(Date.now() - ageMs);
+    assert.equal(await run(code), expected);
+  }
+});
+
+test("concurrent, nested and at-most-once steps pause in place, and record only their last error", async () => {
+  const policy = { maxAttempts: 3 };
+  const card = (x) => x.step("a", down(9), policy).catch(({ message }) => message);
+  for (const [code, options] of [
+    [(x) => Promise.all([card(x), x.step("b", () => {})]).then(([message]) => message)],
+    [(x) => x.step("b", () => card(x))],
+    [card, { atMostOnce: true }],
+  ]) {
+    const { run, journal } = execution(false, options);
+    assert.equal(await run(code), "down 3");
+    assert.deepEqual(
+      journal.filter(({ name }) => name !== "b").map(({ error }) => error.message),
+      ["down 3"],
+    );
+  }
+});
+
+test("a step that pauses in place waits out a snooze, which uses no try", async () => {
+  const work = failing(new Snooze(1), new Error(), new Snooze(1));
+  const code = (x) => Promise.all([x.step("a", work, { maxAttempts: 2, backoffMs: 1 }), x.step("b", down(0))]);
+  assert.deepEqual(await report(code), ["done", "done"]);
+});
+
+test("the next try of a step gets the results of its inner steps", async () => {
+  const [inner, outer] = [down(0), down(2)];
+  const code = (x) => x.step("outer", () => x.step("inner", inner).then(outer), { maxAttempts: 3 });
+  assert.deepEqual([await execution(false).run(code), inner.tries, outer.tries], ["done", 1, 3]);
+});
+
+test("a stop, a drain and the end of a handler that is not strict end a pause in place, and record nothing", async () => {
+  for (const [option, errorClass, nested] of [
+    ["signal", "AbortError"],
+    ["draining", "raftsched.Shutdown"],
+    ["draining", "raftsched.Shutdown", true],
+    ["neither", "TypeError"],
+  ]) {
+    const [controller, journal, work] = [new AbortController(), [], down(1)];
+    async function code(x) {
+      const card = () => x.step("a", work, { backoffMs: 30 * DAY_MS });
+      const other = async () => {
+        await nextTurn();
+        controller.abort();
+        await nextTurn();
+        if (option === "neither") throw new TypeError();
+      };
+      await Promise.all([nested ? x.step("outer", card) : card(), x.step("b", other)]);
+    }
+    const failure = await report(code, {
+      strict: !nested && option !== "neither",
+      journal,
+      [option]: controller.signal,
+    });
+    assert.deepEqual([failure.errorClass, failure.permanent, work.tries], [errorClass, false, 1]);
+    const outcomes = Object.fromEntries(journal.map(({ name, outcome }) => [name, JournalOutcome[outcome]]));
+    assert.deepEqual([outcomes.a, outcomes.b], ["PENDING", option === "neither" ? "FAILED" : "DONE"]);
+  }
+});
+
+test("a strict run that has failed lets a concurrent step use its remaining tries", async () => {
+  const work = down(2);
+  const code = (x) => Promise.all([x.step("a", work, { backoffMs: 5 }), x.step("b", down(1))]);
+  assert.deepEqual([(await report(code)).permanent, work.tries], [false, 3]);
+});
+
+test("a run that starts at most once keeps trying during a drain", async () => {
+  const options = { job: { atMostOnceGraceMs: 1n }, draining: AbortSignal.abort() };
+  assert.equal(await report((x) => x.step("a", down(2), { backoffMs: 1 }), options), "done");
+});
+
+test("a failure is permanent if a retry would exceed a step's policy, or only repeat a stored error", async () => {
+  const policy = { maxAttempts: 2, backoffMs: 0 };
+  const card = (x, options) => x.step("card", down(9), options);
+  const undo = (x, work = down(0)) => x.step("undo", work);
+  const wrap = (cause) => Promise.reject(new RangeError("wrapped", { cause }));
+  for (const [name, code, ifStrict, otherwise] of [
+    ["no policy", (x) => card(x), false, false],
+    ["last try", (x) => card(x, policy), true, true],
+    ["wrapped last try", (x) => card(x, policy).catch(wrap), true, true],
+    ["concurrent last try", (x) => Promise.all([card(x, policy), undo(x)]), true, true],
+    [
+      "concurrent, then undone",
+      (x) => Promise.all([card(x), x.step("b", down(0))]).finally(() => undo(x)),
+      false,
+      false,
+    ],
+    ["undone", (x) => card(x).finally(() => undo(x)), true, false],
+    [
+      "undone and wrapped",
+      (x) =>
+        card(x)
+          .finally(() => undo(x))
+          .catch(wrap),
+      true,
+      false,
+    ],
+    ["undone last try", (x) => card(x, policy).finally(() => undo(x)), true, true],
+    ["failed compensation", (x) => card(x, policy).finally(() => undo(x, down(1))), false, false],
+    ["failed fallback", (x) => card(x).catch((error) => undo(x, down(1)).catch(() => wrap(error))), false, false],
+    [
+      "own error",
+      (x) =>
+        card(x)
+          .catch(() => undo(x))
+          .then(() => wrap()),
+      false,
+      false,
+    ],
+  ]) {
+    for (const strict of [true, false]) {
+      const { permanent, errorClass } = await report(code, { strict });
+      assert.deepEqual([permanent, errorClass], [strict ? ifStrict : otherwise, "RangeError"], `${name}, ${strict}`);
+    }
+  }
+});
+
+test("a last try's error is permanent in a later run too", async () => {
+  for (const strict of [true, false]) {
+    const [journal, work, undo] = [[], down(9), down(1)];
+    const code = (x) => x.step("card", work, { maxAttempts: 1 }).finally(() => x.step("undo", undo));
+    assert.equal((await report(code, { strict, journal })).permanent, false);
+    assert.deepEqual([(await report(code, { strict, journal })).permanent, work.tries], [true, 1]);
+  }
+});
+
+test("a test gets the handler's own error, and the log says why it is final", async () => {
+  const { run, lines } = execution(true);
+  const code = (x) => x.step("card", down(1), { errors: [RangeError] }).finally(() => x.step("undo", () => {}));
+  await assert.rejects(run(code), new RangeError("down 1"));
+  assert.match(lines.join(), /RangeError: down 1 \(the error of the step "card" is final.*option retry/);
+});
