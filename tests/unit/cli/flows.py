@@ -47,7 +47,7 @@ def act(actions: list[str]) -> None:
             case ["await", *names]:
                 context.wait_any(*names, timeout=60)
             case ["lose"]:
-                context.step("large", lambda: "x" * 100_000)
+                context.step("large", lambda: "x" * (1 << 20))
             case ["leave"] if effects:
                 return
             case ["snooze"]:

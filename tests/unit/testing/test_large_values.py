@@ -9,7 +9,7 @@ import sqlalchemy as sql
 
 from raftsched.client import Context, InvalidField, JobSpec, Node, Worker
 from raftsched.client.messages.failure_reports import PlainFailure
-from raftsched.model.limits import PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
+from raftsched.model.limits import PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES, STEP_RESULT_MAX_BYTES
 from raftsched.outbox import table
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
@@ -42,7 +42,7 @@ def parent(context: Context, _payload: bytes) -> list[int]:
 
 @app.handler("step")
 def step(context: Context, _payload: bytes) -> None:
-    context.step("large", lambda: "a" * SMALL_RESULT_MAX_BYTES)
+    context.step("large", lambda: "a" * STEP_RESULT_MAX_BYTES)
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ def test_tasks_and_children_may_be_large_but_not_steps_and_signals(local: LocalC
     assert sent.result() == text.upper()
     assert local.client.wait_value(job) == [1, PAYLOAD_MAX_BYTES, 2]
     local.client.create("step")
-    with pytest.raises(PlainFailure, match="at most 65,536"):
+    with pytest.raises(PlainFailure, match="at most 1,048,576"):
         local.run_until_idle()
 
 
