@@ -124,18 +124,15 @@ async def test_many_short_computations_keep_the_session(worker: list[str], langu
 
 @rule("W24")
 @pytest.mark.soak
-async def test_a_blocking_handler_keeps_the_session_or_is_logged(start_cluster: StartCluster, language: str) -> None:
+async def test_a_blocking_handler_keeps_the_session(start_cluster: StartCluster, language: str) -> None:
     async with start_cluster(ttl_ms=SHORT_TTL_MS, heartbeat_ms=SHORT_TTL_MS // 4) as cluster:
         [entry] = cluster.offer("block", bytes(cluster.gate))
         await cluster.until(lambda: cluster.begins(entry))
         if language == "python":
             await cluster.until(lambda: "block_until_exists" in cluster.program.log())
-            cluster.gate.touch()
-            await cluster.succeed_once(cluster.offer("echo"))
-        else:
-            await cluster.heartbeats(6)
-            cluster.gate.touch()
-            await cluster.succeed_once([entry])
+        await cluster.heartbeats(6)
+        cluster.gate.touch()
+        await cluster.succeed_once([entry])
 
 
 async def outlast_session(cluster: WorkerCluster, entries: list[Entry]) -> None:

@@ -981,7 +981,11 @@ type Hello struct {
 	// If not 0, the grace time of the worker's RUNNING executions whose jobs lack one: they stay leased for this long
 	// after the session has expired, but for at most 7 days. Then they are lost, and leased again as usual. Its LEASED
 	// executions count as not begun. Ignored below cluster level 6. Since 0.6.0.
-	RunGraceMs    uint64 `protobuf:"varint,23,opt,name=run_grace_ms,json=runGraceMs,proto3" json:"run_grace_ms,omitempty"`
+	RunGraceMs uint64 `protobuf:"varint,23,opt,name=run_grace_ms,json=runGraceMs,proto3" json:"run_grace_ms,omitempty"`
+	// True for a stream that only renews a session whose other streams are not being read, because the worker's event
+	// loop is blocked. The node leases nothing through those streams until they send a message. This stream's heartbeats
+	// revoke no lease, and are answered with Renewed.unlisted. Earlier nodes ignore it. Since 1.0.0.
+	IsStandby     bool `protobuf:"varint,24,opt,name=is_standby,json=isStandby,proto3" json:"is_standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1105,6 +1109,13 @@ func (x *Hello) GetRunGraceMs() uint64 {
 		return x.RunGraceMs
 	}
 	return 0
+}
+
+func (x *Hello) GetIsStandby() bool {
+	if x != nil {
+		return x.IsStandby
+	}
+	return false
 }
 
 // A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their
@@ -2359,8 +2370,11 @@ func (x *Heartbeat) GetWarning() string {
 // A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with
 // this sequence.
 type Renewed struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Only after a Hello with `is_standby`: the session's leases that the heartbeat did not list, up to 5,000
+	// executions. Since 1.0.0.
+	Unlisted      []*LeasedExecutions `protobuf:"bytes,2,rep,name=unlisted,proto3" json:"unlisted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2400,6 +2414,13 @@ func (x *Renewed) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *Renewed) GetUnlisted() []*LeasedExecutions {
+	if x != nil {
+		return x.Unlisted
+	}
+	return nil
 }
 
 type Ack struct {
@@ -3579,7 +3600,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xd8\x03\n" +
+	"intervalMs\"\xf7\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -3595,7 +3616,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\rclaims_starts\x18\x15 \x01(\bR\fclaimsStarts\x12#\n" +
 	"\rserves_output\x18\x16 \x01(\bR\fservesOutput\x12 \n" +
 	"\frun_grace_ms\x18\x17 \x01(\x04R\n" +
-	"runGraceMs\"<\n" +
+	"runGraceMs\x12\x1d\n" +
+	"\n" +
+	"is_standby\x18\x18 \x01(\bR\tisStandby\"<\n" +
 	"\bSlotPool\x12\x1a\n" +
 	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
@@ -3711,9 +3734,10 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bdraining\x18\x03 \x01(\bR\bdraining\x12\x1d\n" +
 	"\n" +
 	"is_stalled\x18\x04 \x01(\bR\tisStalled\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"%\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"a\n" +
 	"\aRenewed\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\"|\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12:\n" +
+	"\bunlisted\x18\x02 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\bunlisted\"|\n" +
 	"\x03Ack\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12/\n" +
 	"\x06leases\x18\x02 \x03(\v2\x17.raftsched.v1.CompletedR\x06leases\x12(\n" +
@@ -3926,25 +3950,26 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	19, // 37: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
 	22, // 38: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
 	19, // 39: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
-	27, // 40: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	30, // 41: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	43, // 42: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	29, // 43: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	30, // 44: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	33, // 45: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 46: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
-	19, // 47: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	23, // 48: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
-	2,  // 49: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	19, // 50: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	33, // 51: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	3,  // 52: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	4,  // 53: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	53, // [53:54] is the sub-list for method output_type
-	52, // [52:53] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	19, // 40: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
+	27, // 41: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	30, // 42: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	43, // 43: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	29, // 44: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	30, // 45: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	33, // 46: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 47: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	19, // 48: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	23, // 49: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
+	2,  // 50: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	19, // 51: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	33, // 52: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 53: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 54: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	54, // [54:55] is the sub-list for method output_type
+	53, // [53:54] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }

@@ -19,6 +19,7 @@ from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.lease_planner import has_large_payload
 from raftsched.dispatch.output_channel import OutputChannel
 from raftsched.dispatch.rounds import Rounds
+from raftsched.dispatch.standby_streams import STANDBY_GRANT_TIMEOUT_MS, renewed_with_unlisted
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
@@ -200,6 +201,7 @@ class WorkerStream:
         self._known_settings: dict[bytes, int] | None = None
         # Every renewal repeats these fields of the Hello, because a session from before level 6 has not stored them.
         self._claims_starts, self._run_grace_ms = False, 0
+        self._is_standby = False
         # The lease and the Ack that travel in fragments, if the worker uses those.
         self._uses_fragments = False
         self._download: Download | None = None
@@ -291,15 +293,18 @@ class WorkerStream:
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
         self._known_settings = {} if hello.uses_exchanges else None
         self._uses_fragments, self._claims_starts = hello.uses_fragments, hello.claims_starts
-        self._run_grace_ms = hello.run_grace_ms
+        self._run_grace_ms, self._is_standby = hello.run_grace_ms, hello.is_standby
         add = partial(
             self._core.rounds.planner.open,
             uses_exchanges=hello.uses_exchanges,
             takes_large=hello.accepts_large_payloads,
             pool=(hello.slot_pool, partial(self._on_leased, is_pooled=True)) if hello.HasField("slot_pool") else None,
         )
-        self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
-        self._core.post(self._limit_size)
+        if hello.is_standby:
+            self._core.post(partial(self._core.rounds.planner.note_absent, [session]))
+        else:
+            self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
+            self._core.post(self._limit_size)
         welcome = worker_pb2.Welcome(
             session=session,
             node=settings.node_id,
@@ -695,16 +700,22 @@ class WorkerStream:
         return self._refusal
 
     def _heartbeat(self, heartbeat: worker_pb2.Heartbeat) -> None:
+        def respond_on_core() -> None:
+            message = renewed_with_unlisted(self._core.machine.view(), self.session, heartbeat)
+            self._core.call_on_loop(partial(self.send, message))
+
         def on_result(result: Result) -> None:
-            if isinstance(result, Renewed) and self.session not in result.lost:
-                renewed = worker_pb2.Renewed(sequence=heartbeat.sequence)
-                self.send(worker_pb2.ServerMessage(renewed=renewed))
-            elif isinstance(result, Renewed):
+            if isinstance(result, Renewed) and self.session in result.lost:
                 self._hub.session_ended(self.session, "the session has expired")
+            elif isinstance(result, Renewed) and self._is_standby:
+                self._core.post(respond_on_core)
+            elif isinstance(result, Renewed):
+                self.send(worker_pb2.ServerMessage(renewed=worker_pb2.Renewed(sequence=heartbeat.sequence)))
             # If the renewal of the session failed otherwise, for example by a timeout, the worker gets no response. It
             # sends another heartbeat, or stops its handlers before its session can expire.
 
-        command = renew_command(self.session, heartbeat, self._settings.grant_timeout_ms)
+        grant_timeout_ms = STANDBY_GRANT_TIMEOUT_MS if self._is_standby else self._settings.grant_timeout_ms
+        command = renew_command(self.session, heartbeat, grant_timeout_ms)
         renewal = command.renew.sessions[0]
         renewal.claims_starts, renewal.run_grace_ms = self._claims_starts, self._run_grace_ms
         self._submit(command, 1, on_result)

@@ -137,7 +137,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output", "run_grace_ms")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output", "run_grace_ms", "is_standby")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +151,7 @@ class Hello(_message.Message):
     CLAIMS_STARTS_FIELD_NUMBER: _ClassVar[int]
     SERVES_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_STANDBY_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -164,7 +165,8 @@ class Hello(_message.Message):
     claims_starts: bool
     serves_output: bool
     run_grace_ms: int
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ..., run_grace_ms: _Optional[int] = ...) -> None: ...
+    is_standby: bool
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ..., run_grace_ms: _Optional[int] = ..., is_standby: bool = ...) -> None: ...
 
 class SlotPool(_message.Message):
     __slots__ = ("handlers", "slots")
@@ -397,10 +399,12 @@ class Heartbeat(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ..., is_stalled: bool = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Renewed(_message.Message):
-    __slots__ = ("sequence",)
+    __slots__ = ("sequence", "unlisted")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_FIELD_NUMBER: _ClassVar[int]
     sequence: int
-    def __init__(self, sequence: _Optional[int] = ...) -> None: ...
+    unlisted: _containers.RepeatedCompositeFieldContainer[LeasedExecutions]
+    def __init__(self, sequence: _Optional[int] = ..., unlisted: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("sequence", "leases", "notes")

@@ -242,12 +242,12 @@ class Worker(TaskApp):
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
-        * An `async def` runs on the event loop, and costs no more than a function call if it never suspends. It must
-          not block. If an attempt blocks the loop until its lease is lost, the attempt fails when it is leased to this
-          worker again.
+        * An `async def` runs on the event loop, and costs no more than a function call if it never suspends. It should
+          not block, because other handlers wait for the loop. The worker keeps its leases for a minute of that. If an
+          attempt blocks the loop until its lease is lost, the attempt fails when it is leased to this worker again.
         * A plain function runs in a thread.
         * With `inline=True`, a plain function is called on the event loop. It must return immediately, because
-          heartbeats and all other handlers wait for it.
+          all other handlers wait for it.
         * With `process=True`, a plain function at the top level of a module runs in a child process. Stopping the
           execution kills that process and its subprocesses. A backlog of such executions delays the rest of their
           queue, so give them a dedicated queue and workers.

@@ -64,7 +64,7 @@ class HeldLeaseBlock(LeaseBlock):
 
     Executions are addressed by their index in the block. Only the event loop changes a block: `RunnerPool` advances
     `next`, the pool and `Session` add to `dropped`, `AckBuffer` fills and clears the `done_` columns, and `LeaseTable`
-    lowers `unresolved`.
+    lowers `unresolved`. The exception is `RunnerPool.drop_unstarted_off_loop`.
 
     Invariant: an execution starts at most once, and never after it was added to `dropped`.
 
@@ -168,7 +168,7 @@ class LeaseTable:
         self._blocks: dict[int, list[HeldLeaseBlock]] = {}
 
     def tokens(self) -> list[int]:
-        """Returns the fencing tokens to list in a heartbeat."""
+        """Returns the fencing tokens to list in a heartbeat. Any thread may call this."""
         return list(self._blocks)
 
     def longest_grace_ms(self) -> int:

@@ -36,6 +36,7 @@ from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
+from raftsched.client.worker.standby import Standby
 from raftsched.client.worker.streams import NodeStream, SessionOver
 from raftsched.client.worker.waits import WaitWatch
 from raftsched.v1 import worker_pb2
@@ -62,7 +63,7 @@ _CLUSTER_GONE_AFTER_S = 10.0
 class Link:
     """The worker's connection to the cluster. Create it on the event loop, then call `start`, `drain` and `close`.
 
-    Only the event loop changes a link. The `LoopWatch` thread reads `session`.
+    Only the event loop changes a link. The `LoopWatch` thread reads it.
 
     Invariant: there is at most one session at a time. A message from a stream that joined another session is ignored.
 
@@ -120,9 +121,9 @@ class Link:
         self._handlers = handlers
         # Whether the processes are a slot pool with its own credit (rule W51). It is never cleared.
         self._has_slot_pool = processes < self._slots and handlers.any_in_process
-        # What `_announce_new_handlers` last saw of the Hello's contents, and when that last changed.
+        # What `_announce_new_handlers` last saw of the Hello's contents, and when `_reconnect` last ran.
         self._announced = (len(handlers), self.queues, self._has_slot_pool)
-        self._handlers_changed_s = 0.0
+        self._reconnected_s = -_GOODBYE_TIMEOUT_S
         self._processes = processes
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
         self._process_policy = CreditPolicy(concurrency=processes, limit=prefetch_limit)
@@ -136,6 +137,7 @@ class Link:
         self._calls = HandlerCalls(addresses, credentials, token)
         # One stream per address, for the life of the link. Each stream reconnects by itself.
         self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
+        self._standby = Standby(addresses, credentials, token, hello=self.hello, heartbeat=self._standby_heartbeat)
         # None while no stream is usable. `_choose_home` runs whenever a stream's `usable` or `is_suspect` changes.
         self._home: NodeStream | None = None
         # Long-running handlers that the next exchange reports as started.
@@ -168,7 +170,9 @@ class Link:
     def start(self) -> None:
         self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
         self._maintenance_task = self._start_task(self._maintain())
-        self._loop_watch = LoopWatch(self.pool, session=lambda: self.session, lapse=self._lapse)
+        self._loop_watch = LoopWatch(
+            self.pool, self._standby, session=lambda: self.session, lapse=self._lapse, resume=self._reconnect_unblocked
+        )
 
     def resume(self, welcome: worker_pb2.Welcome, batches: Sequence[worker_pb2.LeaseBatch]) -> None:
         """Takes over a dead process's session, and calls the handlers of these leases. Call it before `start`."""
@@ -322,8 +326,8 @@ class Link:
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
-        if hello_s < self._handlers_changed_s:
-            # This stream's Hello listed an outdated set of handlers, so the stream must reconnect.
+        if hello_s < self._reconnected_s:
+            # This stream was still connecting when all streams had to reconnect.
             stream.half_close()
             return
         self._choose_home()
@@ -361,6 +365,9 @@ class Link:
                     self._process_policy.leased(block.shortest_run_timeout_ms)
                 self._stalls.start()
                 self._waits.start()
+                # Checked only now that heartbeats list the token, because the standby may begin at any moment.
+                if self._standby.has_overlapped(stream.hello_s):
+                    self._release_prefetched()
         elif kind == "confirm":
             if message.confirm.retry:
                 self._set_suspect(stream, is_suspect=True)
@@ -390,7 +397,7 @@ class Link:
         if self._started:
             session.report_started(stream, self._started)
             self._started.clear()
-        if self._may_grant(session) and not self._has_prefetched_enough(session, stream):
+        if self._may_grant(session, stream) and not self._has_prefetched_enough(session, stream):
             self._grant(session, stream)
         session.ack_buffer.flush()
 
@@ -541,14 +548,15 @@ class Link:
             self._exchange_timer.cancel()
             self._exchange_timer = None
 
-    def _may_grant(self, session: Session) -> bool:
+    def _may_grant(self, session: Session, home: NodeStream) -> bool:
         buffer = session.ack_buffer
         takes_work = self._slots > 0 and not session.lapsed and not self._draining
+        takes_work = takes_work and not self._standby.has_overlapped(home.hello_s)
         return takes_work and not buffer.is_backed_up and buffer.unconfirmed <= _MAX_UNCONFIRMED
 
     def _credit_to_send(self, session: Session, home: NodeStream) -> int:
         """Returns how much credit the worker can grant, or 0 if that can wait for the next results."""
-        if not self._may_grant(session):
+        if not self._may_grant(session, home):
             return 0
         buffer, target = session.ack_buffer, self._target(session, home)
         if session.has_own_starts and buffer.pending and not buffer.is_ready and session.own_starts.is_expected:
@@ -652,13 +660,26 @@ class Link:
         """
         self._has_slot_pool |= self._processes < self._slots and bool(self._handlers.process_names)
         if self._announced != (current := (len(self._handlers), self.queues, self._has_slot_pool)):
-            self._announced, self._handlers_changed_s = current, time.monotonic()
-            # Withdraw the credit before closing the streams, because a lease that is sent on a closing stream would
-            # never arrive.
-            self._withdraw_credit()
-            for stream in self._streams:
-                stream.half_close()
-            self._choose_home()
+            self._announced = current
+            self._reconnect()
+
+    def _reconnect(self) -> None:
+        self._reconnected_s = time.monotonic()
+        # Withdraw the credit first, because a lease that is sent on a closing stream would never arrive.
+        self._withdraw_credit()
+        for stream in self._streams:
+            stream.half_close()
+            stream.note_response()
+        self._choose_home()
+
+    def _reconnect_unblocked(self) -> None:
+        """Replaces the streams that were not read during a standby, because their leases may have been released."""
+        self._stop_prefetching()
+        if not self._said_goodbye:
+            self._reconnect()
+
+    def _standby_heartbeat(self, session: Session) -> worker_pb2.WorkerMessage:
+        return session.new_heartbeat(draining=self._draining, warning=self.warning)
 
     async def _maintain(self) -> None:
         """Runs the periodic duties: heartbeats, resending results, dropping dead streams and adjusting the credit."""
@@ -758,6 +779,9 @@ class Link:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_CONFIRM_TIMEOUT_S):
                 await session.ack_buffer.wait_confirmed()
+                until_s = self._reconnected_s + _GOODBYE_TIMEOUT_S
+                while self._home is None and time.monotonic() < until_s:  # noqa: ASYNC110 - only after `_reconnect`
+                    await asyncio.sleep(_MIN_SLEEP_S)
         stream = self._choose_route(None)
         if stream is None or self.session is not session:
             return

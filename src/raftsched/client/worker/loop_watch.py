@@ -1,7 +1,8 @@
-"""Detects a blocked event loop from a separate thread.
+"""Detects a blocked event loop from a separate thread, and acts on its behalf.
 
-A blocked loop can neither renew the worker's session by heartbeats, nor stop the handlers when the session and its
-leases expire. This module then stops the handlers that run in threads and processes, and logs where the loop is stuck.
+A blocked loop can neither renew the worker's session, nor release leases, nor stop handlers. For up to a minute, this
+module does that instead (rule W24). Then it lets the session expire, and stops the handlers that run in threads and
+processes before it does. It also logs where the loop is stuck.
 """
 
 import asyncio
@@ -11,15 +12,23 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from functools import partial
 
-from raftsched.client.context import StopReason
+from raftsched.client.context import Context, StopReason
 from raftsched.client.worker import runners
-from raftsched.client.worker.session import Session
+from raftsched.client.worker.leases import release_messages
+from raftsched.client.worker.session import Session, stop_reason_of
+from raftsched.client.worker.standby import Standby, StandbyStream
+from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
 
-# The polling interval while there is no session or its handlers are already stopped, and while the loop stays blocked.
+# The session is renewed until the loop has been blocked for this long.
+_MAX_BLOCKED_S = 60.0
+# The longest interval between two probes, and the polling interval after the handlers have been stopped.
 _CHECK_INTERVAL_S = 1.0
+# The loop counts as blocked if it ignores a probe for this long, or for less if the session's renewal is overdue.
+_PROBE_TIMEOUT_S = 2.0
 # The loop always gets at least this long to respond, because the whole machine may have been paused.
 _MIN_PROBE_TIMEOUT_S = 0.5
 # Only the innermost frames are logged, because they are the most informative.
@@ -27,22 +36,28 @@ _MAX_FRAMES = 8
 
 
 class LoopWatch:
-    """A daemon thread that probes the event loop when the session has not been renewed for two heartbeat intervals.
+    """A daemon thread that probes the event loop, and runs a standby (standby.py) while the loop does not respond.
 
-    If the loop does not respond before `Session.stop_at_s`, which is shortly before the session can expire, the thread
-    stops the handlers in threads and processes. It also schedules `lapse(session)`, which stops the remaining handlers
-    once the loop is unblocked. Without `Session.stop_on_lapse`, no handler is stopped.
-
-    The thread only reads the session. It changes the pool only through `stop_off_loop_handlers`, and through `blame`,
-    which makes the attempt that blocked the loop fail if it is leased to this worker again.
+    It schedules `resume` on the loop after each standby. If the loop is still blocked at `Session.stop_at_s`, which is
+    shortly before the session can expire, the thread stops the handlers in threads and processes. It also schedules
+    `lapse(session)`, which stops the remaining handlers once the loop is unblocked, and makes the attempt that blocked
+    the loop fail if it is leased to this worker again. Without `Session.stop_on_lapse`, no handler is stopped.
     """
 
     def __init__(
-        self, pool: runners.RunnerPool, *, session: Callable[[], Session | None], lapse: Callable[[Session], None]
+        self,
+        pool: runners.RunnerPool,
+        standby: Standby,
+        *,
+        session: Callable[[], Session | None],
+        lapse: Callable[[Session], None],
+        resume: Callable[[], None],
     ) -> None:
         self._pool = pool
+        self._standby = standby
         self._session = session
         self._lapse = lapse
+        self._resume = resume
         self._loop = asyncio.get_running_loop()
         self._loop_thread = threading.get_ident()
         self._closed = threading.Event()
@@ -59,25 +74,79 @@ class LoopWatch:
             if session is None or session.lapsed:
                 wait_s = _CHECK_INTERVAL_S
                 continue
-            wait_s = session.renewed_s + 2 * session.heartbeat_interval_s - time.monotonic()
-            if wait_s <= 0:
-                wait_s = session.heartbeat_timeout_s
-                try:
-                    self._check(session)
-                except RuntimeError:
-                    # The worker's event loop is closed, so there is nothing left to watch.
+            wait_s = min(session.welcome.session_ttl_ms / 1000 / 10, _CHECK_INTERVAL_S)
+            try:
+                self._check(session)
+            except RuntimeError:
+                if self._loop.is_closed():
                     return
+                logger.exception("cannot renew the session for the blocked event loop")
 
     def _check(self, session: Session) -> None:
-        """Probes the event loop. If it is blocked, stops the handlers in threads and processes, and logs its stack.
-
-        Returns once the loop responds or the watch is closed.
-        """
-        blocker = self._pool.attempt_on_loop(self._loop)
-        responded = threading.Event()
+        """Probes the event loop, and returns once it responds or the watch is closed."""
+        responded, probed_s = threading.Event(), time.monotonic()
         self._loop.call_soon_threadsafe(responded.set)
-        if responded.wait(max(session.stop_at_s - time.monotonic(), _MIN_PROBE_TIMEOUT_S)):
+        ttl_s = session.welcome.session_ttl_ms / 1000
+        # In two waits, so that the loop still gets the second one after a pause of the whole process.
+        last_s = min(_MIN_PROBE_TIMEOUT_S, ttl_s / 10)
+        first_s = min(_PROBE_TIMEOUT_S, session.renewed_s + ttl_s / 2 - probed_s) - last_s
+        if responded.wait(max(first_s, 0)) or responded.wait(last_s):
             return
+        blocker, min_wait_s = self._pool.attempt_on_loop(self._loop), _MIN_PROBE_TIMEOUT_S
+        if self._standby.is_possible and time.monotonic() < session.stop_at_s:
+            # The loop may be stuck inside a logging call and hold the logging lock, so another thread logs.
+            arguments = session, self._format_loop_stack()
+            threading.Thread(target=_log_standby, args=arguments, name="raftsched-standby-log", daemon=True).start()
+            try:
+                with self._standby.running():
+                    self._stand_by(session, responded, probed_s + _MAX_BLOCKED_S)
+            finally:
+                self._loop.call_soon_threadsafe(self._call_resume)
+            min_wait_s = 0.0
+        if not responded.wait(max(session.stop_at_s - time.monotonic(), min_wait_s)):
+            self._give_up(session, responded, blocker)
+
+    def _call_resume(self) -> None:
+        if not self._closed.is_set():
+            self._resume()
+
+    def _stand_by(self, session: Session, responded: threading.Event, until_s: float) -> None:
+        """Renews the session until the loop responds, `until_s` has come, or the session is about to expire."""
+        releases = release_messages(self._pool.drop_unstarted_off_loop())
+        timed_out: set[Context] = set()
+        renewed_s, first_until_s = session.renewed_s, time.monotonic() + session.heartbeat_timeout_s
+        while not self._closed.is_set() and time.monotonic() < min(until_s, session.stop_at_s):
+            # Even a short standby waits for one renewal, because the loop may be about to block again.
+            if responded.is_set() and (session.renewed_s > renewed_s or time.monotonic() >= first_until_s):
+                return
+            received = self._standby.poll(session)
+            if not responded.is_set():
+                self._pool.enforce_timeouts_off_loop(self._loop, timed_out)
+            if received is None:
+                continue
+            stream, message = received
+            if message.HasField("cancel_execution") and not message.cancel_execution.question:
+                self._obey(session, stream, message.cancel_execution, is_blocked=not responded.is_set())
+            elif message.HasField("renewed") and not responded.is_set():
+                # The loop sends `releases` again when it resumes, and any unlisted leases are named again.
+                if unread := [one for one in message.renewed.unlisted if one.token not in session.tokens()]:
+                    releases.append(worker_pb2.WorkerMessage(release=worker_pb2.Release(leases=unread)))
+                while releases:
+                    stream.send(releases.pop())
+
+    def _obey(
+        self, session: Session, stream: StandbyStream, order: worker_pb2.CancelExecution, *, is_blocked: bool
+    ) -> None:
+        """Handles an order to stop. A node sends those on a session's newest stream, and questions on the others."""
+        schedule = partial(self._loop.call_soon_threadsafe, session.cancel, stream, order)
+        for context in self._pool.running_contexts() if is_blocked else ():
+            is_meant = (context.token, context.execution_id) == (order.token, order.execution_id)
+            if is_meant and self._pool.interrupt_off_loop(context, stop_reason_of(order), schedule):
+                return
+        schedule()
+
+    def _give_up(self, session: Session, responded: threading.Event, blocker: runners.AttemptId | None) -> None:
+        """Stops the handlers in threads and processes, logs the loop's stack, and waits until the loop responds."""
         where = self._format_loop_stack()
         if blocker is not None and self._pool.attempt_on_loop(self._loop) == blocker:
             self._pool.blame(blocker, where)
@@ -103,3 +172,13 @@ class LoopWatch:
         frames = traceback.extract_stack(frame) if frame is not None else []
         own = [number for number, found in enumerate(frames) if found.filename == runners.__file__]
         return "".join(traceback.format_list(frames[own[-1] + 1 if own else 0 :][-_MAX_FRAMES:])).rstrip()
+
+
+def _log_standby(session: Session, where: str) -> None:
+    logger.warning(
+        "the event loop is blocked: this worker takes no new work, and keeps its leases for up to %g s. The loop is"
+        " blocked at:\n%s",
+        _MAX_BLOCKED_S,
+        where,
+        extra={"session": session.id},
+    )

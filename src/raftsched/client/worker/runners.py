@@ -12,6 +12,7 @@ task was cancelled.
 import asyncio
 import contextvars
 import logging
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -26,7 +27,7 @@ from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry
-from raftsched.client.worker.failures import FailureReporter, shutdown_report, while_draining
+from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldLeaseBlock, Released
 from raftsched.client.worker.live_output import EndedOutputs
@@ -76,8 +77,8 @@ class RunnerPool:
     the pool either by being dropped before it starts, or when its handler returns or raises. A stopped handler keeps
     its slot until it really ends.
 
-    The event loop owns all state. The exceptions are `attempt_on_loop`, `stop_off_loop_handlers` and `blame`, which the
-    `LoopWatch` thread calls while the loop is blocked.
+    The event loop owns all state. The exceptions are `attempt_on_loop`, `blame` and the methods with `off_loop` in
+    their names, which the `LoopWatch` thread calls while the loop is blocked. The loop may resume during such a call.
 
     Invariant: a handler starts only while `len(_runners) <= concurrency`, and a runner runs at most one handler. So
     `concurrency` bounds the running handlers of all modes together, except for those from before it was lowered.
@@ -135,6 +136,12 @@ class RunnerPool:
         self._blockers: dict[AttemptId, str] = {}
         # Handlers that the `LoopWatch` thread has stopped. The next `stop_all` returns them and clears the list.
         self._stopped_off_loop: Released = []
+        # Executions that this thread has dropped. They count as accepted until `drop_unstarted` returns them.
+        self._dropped_off_loop: Released = []
+        # Held while either thread drops executions. Outside it, an index in `HeldLeaseBlock.dropped` may be tentative.
+        self._dropping = threading.Lock()
+        # Handlers that `interrupt_off_loop` has told to stop. `_stop` still treats them as running, once.
+        self._interrupted: set[Context] = set()
         # The number of runners that have yielded between two handlers. They resume shortly, so no new runner is started
         # meanwhile.
         self._yielding = 0
@@ -253,13 +260,20 @@ class RunnerPool:
 
     def drop(self, block: HeldLeaseBlock, index: int) -> bool:
         """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
-        if (block, index) in self._awaiting_process:
-            self._awaiting_process.remove((block, index))
-        elif index < block.next or index in block.dropped:
-            return False
-        block.dropped.add(index)
+        with self._dropping:
+            if index in block.dropped:
+                return False
+            if (block, index) in self._awaiting_process:
+                self._awaiting_process.remove((block, index))
+            elif index < block.next:
+                return False
+            block.dropped.add(index)
         self._accepted -= 1
         return True
+
+    def is_dropped(self, block: HeldLeaseBlock, index: int) -> bool:
+        with self._dropping:
+            return index in block.dropped
 
     def report_unstarted_timeout(self, block: HeldLeaseBlock, index: int) -> None:
         """Reports a dropped execution whose run timeout expired while it was waiting, to the log and to Sentry."""
@@ -267,24 +281,44 @@ class RunnerPool:
 
     def drop_unstarted(self) -> Released:
         """Drops all executions that have not started, and returns them."""
-        dropped: dict[HeldLeaseBlock, list[int]] = {}
-        for block, index in self._awaiting_process:
-            dropped.setdefault(block, []).append(index)
-        for block in self._waiting:
-            if unstarted := block.unstarted():
-                dropped.setdefault(block, []).extend(unstarted)
-        for block, indexes in dropped.items():
-            block.dropped.update(indexes)
-            self._accepted -= len(indexes)
-        self._awaiting_process.clear()
-        self._waiting.clear()
+        with self._dropping:
+            dropped, self._dropped_off_loop = self._dropped_off_loop + self._mark_unstarted(), []
+            self._awaiting_process.clear()
+            self._waiting.clear()
+        self._accepted -= sum(len(indexes) for _, indexes in dropped)
         self.occupied_s()
-        return list(dropped.items())
+        return dropped
+
+    def drop_unstarted_off_loop(self) -> Released:
+        """Like `drop_unstarted`, for a blocked event loop, which must call that method too once it is unblocked.
+
+        Runners take executions without a lock, and only then look whether they are dropped. So this marks executions
+        first, and then unmarks those that a runner has taken meanwhile.
+        """
+        with self._dropping:
+            dropped: Released = []
+            for block, indexes in self._mark_unstarted():
+                first = block.next
+                skipped = {index for one, index in tuple(self._awaiting_process) if one is block}
+                block.dropped.difference_update(index for index in indexes if index < first and index not in skipped)
+                if kept := [index for index in indexes if index in block.dropped]:
+                    dropped.append((block, kept))
+            self._dropped_off_loop += dropped
+        return dropped
+
+    def _mark_unstarted(self) -> Released:
+        """Adds the waiting executions to their blocks' `dropped`, and returns those that were not there yet."""
+        marked: dict[HeldLeaseBlock, list[int]] = {}
+        for block, indexes in self.waiting():
+            if fresh := [index for index in indexes if index not in block.dropped]:
+                block.dropped.update(fresh)
+                marked.setdefault(block, []).extend(fresh)
+        return list(marked.items())
 
     def waiting(self) -> list[tuple[HeldLeaseBlock, range]]:
         """Returns the executions that wait for a process or a slot. The ranges of indexes may include dropped ones."""
-        skipped = [(block, range(index, index + 1)) for block, index in self._awaiting_process]
-        return skipped + [(block, range(block.next, block.count)) for block in self._waiting]
+        skipped = [(block, range(index, index + 1)) for block, index in tuple(self._awaiting_process)]
+        return skipped + [(block, range(block.next, block.count)) for block in tuple(self._waiting)]
 
     def stop(self, block: HeldLeaseBlock, index: int, reason: StopReason) -> bool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
@@ -334,6 +368,39 @@ class RunnerPool:
                 context.mark_stopped(reason)
                 self._processes.kill(context)
                 self._stopped_off_loop.append(stopped)
+
+    def interrupt_off_loop(self, context: Context, reason: StopReason, schedule_stop: Callable[[], object]) -> bool:
+        """Stops a handler if it still runs in a thread or process, and returns whether it does.
+
+        It first calls `schedule_stop`, which must make the event loop stop the handler in the usual way.
+        """
+        if context.stop_reason is not None or not self._threads.frames_of(context):
+            return False
+        self._interrupted.add(context)
+        schedule_stop()
+        context.mark_stopped(reason)
+        self._processes.kill(context)
+        return True
+
+    def enforce_timeouts_off_loop(self, loop: asyncio.AbstractEventLoop, handled: set[Context]) -> None:
+        """Stops the handlers in threads and processes whose run timeouts have expired, and adds them to `handled`.
+
+        The loop reports the failures when it resumes. A handler that has already returned keeps its outcome.
+        """
+
+        def report(runner: Runner, context: Context, timeout_ms: int) -> None:
+            if runner.current is context and context in self._interrupted:
+                self._fail_running(runner, context, timeout_report(timeout_ms), StopReason.RUN_TIMEOUT)
+
+        for runner in tuple(self._runners):
+            if (context := runner.current) is None or context in handled or runner.mode in (ASYNC, INLINE):
+                continue
+            block, index = context.location
+            timeout_ms = block.settings_of(index).run_timeout_ms
+            if timeout_ms and self.now_s() >= runner.block.received_s + timeout_ms / 1000:
+                handled.add(context)
+                schedule = partial(loop.call_soon_threadsafe, report, runner, context, timeout_ms)
+                self.interrupt_off_loop(context, StopReason.RUN_TIMEOUT, schedule)
 
     def blame(self, blocker: AttemptId, where: str) -> None:
         """Records that an attempt blocked the event loop, so that it fails if it is leased again. Thread-safe."""
@@ -391,12 +458,12 @@ class RunnerPool:
         A handler that was stopped as CANCELLED still holds its lease, so it can be stopped once more for another
         reason.
         """
-        if context.stop_reason is not None and (
-            context.stop_reason is not StopReason.CANCELLED or reason is StopReason.CANCELLED
-        ):
+        earlier = None if context in self._interrupted else context.stop_reason
+        self._interrupted.discard(context)
+        if earlier is not None and (earlier is not StopReason.CANCELLED or reason is StopReason.CANCELLED):
             return False
         stack_frames = None
-        if reason is StopReason.RUN_TIMEOUT and context.stop_reason is None and runner.task is not None:
+        if reason is StopReason.RUN_TIMEOUT and earlier is None and runner.task is not None:
             # Capture the stack before the handler sees the stop and unwinds, to show where it spent its time.
             stack_frames = [*awaiting_frames(runner.task)] if runner.mode is ASYNC else self._threads.frames_of(context)
             stack_frames = [] if runner.mode is PROCESS else stack_frames
@@ -492,7 +559,7 @@ class RunnerPool:
                     waiting.popleft()
             else:
                 return
-            if block.dropped and index in block.dropped:
+            if block.dropped and self.is_dropped(block, index):
                 continue
             handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
             mode = handler.mode
@@ -602,8 +669,9 @@ class RunnerPool:
             return None
         if len(self._runners) > self._concurrency:
             return None
-        if not self._waiting or self._awaiting_process or self._blockers or (block := self._waiting[0]).dropped:
+        if not self._waiting or self._awaiting_process or self._blockers:
             return None
+        block = self._waiting[0]
         index = block.next
         handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
         if handler.mode is not THREAD or tracing.spans is not None or self._has_sentry:
@@ -616,6 +684,8 @@ class RunnerPool:
         block.next = index + 1
         if index + 1 >= block.count:
             self._waiting.popleft()
+        if block.dropped and self.is_dropped(block, index):
+            return None
         runner.block, runner.index = block, index
         runner.current = context = Context(block, index, now_ms)
         self.finished += 1

@@ -7,6 +7,7 @@ its leases expire with it, so the worker must stop its handlers before the clust
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import math
 import time
@@ -53,6 +54,10 @@ _STOP_REASONS = {
 _MIN_SUSPEND_S = 0.01
 
 
+def stop_reason_of(cancel: worker_pb2.CancelExecution) -> StopReason:
+    return _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
+
+
 class Session:
     """One session, from the worker's Hello message that opened it until it is lost or the worker sends Goodbye.
 
@@ -62,8 +67,9 @@ class Session:
     longer knows it, or the worker switches to another cluster. Without `stop_on_lapse`, running handlers and their
     leases outlast a lapse. Runs that start at most once always do, each for its grace time.
 
-    Only the event loop changes a session. The `LoopWatch` thread reads `lapsed` and the times. All points in time,
-    including `opened_s` (when the Hello was sent), come from the monotonic clock.
+    Only the event loop changes a session, except that the `LoopWatch` thread calls `new_heartbeat` and advances
+    `renewed_s` while the loop is blocked. All points in time, including `opened_s` (when the Hello was sent), come from
+    the monotonic clock.
 
     Invariant: `renewed_s` is when a renewal was sent, not when it was acknowledged. The cluster starts the TTL later
     than that, so `stop_at_s` comes before the expiry on the cluster.
@@ -107,7 +113,8 @@ class Session:
         self._handlers = handlers
         self._pool = pool
         self._choose_route = choose_route
-        # The sequence number of the newest heartbeat. It ascends across all streams.
+        # Heartbeats are numbered across all streams and threads. `_heartbeat_sequence` is the event loop's newest.
+        self._heartbeat_numbers = itertools.count(last_heartbeat + 1)
         self._heartbeat_sequence = last_heartbeat
         # When the newest heartbeat was sent; and the send times of the unacknowledged heartbeats, by sequence number.
         self._heartbeat_s = opened_s
@@ -181,16 +188,21 @@ class Session:
         # Forget heartbeats older than the TTL, because their acknowledgement could no longer renew the session.
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
             del self._heartbeats[number]
-        self._heartbeat_sequence += 1
+        message = self.new_heartbeat(draining=draining, warning=warning, arriving=arriving)
+        self._heartbeat_sequence = message.heartbeat.sequence
         self._heartbeat_s = self._heartbeats[self._heartbeat_sequence] = now_s
+        route.send(message)
+
+    def new_heartbeat(self, *, draining: bool, warning: str, arriving: Sequence[int] = ()) -> worker_pb2.WorkerMessage:
+        """Builds the next heartbeat. Any thread may call this."""
         message = worker_pb2.WorkerMessage()
-        message.heartbeat.sequence = self._heartbeat_sequence
+        message.heartbeat.sequence = next(self._heartbeat_numbers)
         message.heartbeat.draining, message.heartbeat.warning = draining, warning
-        message.heartbeat.is_stalled = self.ack_buffer.stalls.is_stalled(now_s)
+        message.heartbeat.is_stalled = self.ack_buffer.stalls.is_stalled(time.monotonic())
         message.heartbeat.held_tokens.extend(
             sorted({*self._leases.tokens(), *self.ack_buffer.stopping.tokens(), *arriving})
         )
-        route.send(message)
+        return message
 
     def renewed(self, route: Route, sequence: int) -> None:
         """Handles the acknowledgement of the heartbeat `sequence`, which arrived on `route`."""
@@ -342,7 +354,7 @@ class Session:
                 self.release(cancel.token, [cancel.execution_id])
         else:
             block, index = found
-            begun = index not in block.dropped
+            begun = not self._pool.is_dropped(block, index)
             if begun and self._pool.drop(block, index):
                 begun = False
                 if cancel.reason == worker_pb2.CANCEL_REASON_RUN_TIMEOUT:
@@ -352,7 +364,7 @@ class Session:
                     # Release the lease in case the cancellation was not applied. If it was, the release frees its keys.
                     self.release(cancel.token, [cancel.execution_id])
             elif begun and not cancel.question:
-                reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
+                reason = stop_reason_of(cancel)
                 # After a requested cancellation the handler keeps its lease, and its outcome is still reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
                     if cancel.awaits_stop:

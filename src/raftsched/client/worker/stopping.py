@@ -29,7 +29,8 @@ class StoppingHandlers:
         return attempt in self._handlers
 
     def tokens(self) -> set[int]:
-        return {token for token, _ in self._handlers}
+        """Any thread may call this."""
+        return {token for token, _ in list(self._handlers)}
 
     def add(self, token: int, execution_id: int, *, is_awaited: bool) -> None:
         self._handlers[token, execution_id] = _Stopping(is_awaited)

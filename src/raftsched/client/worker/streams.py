@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_METHOD = "/raftsched.v1.WorkerService/Connect"
+CONNECT_METHOD = "/raftsched.v1.WorkerService/Connect"
 _WELCOME_TIMEOUT_S = 5.0
 # After the worker half-closes a stream, the node has 10 s to send its last responses. The stream is aborted after this
 # timeout.
@@ -111,6 +111,8 @@ class NodeStream:
         self.node = 0
         # The session that this connection has joined, or is trying to join.
         self.session: Session | None = None
+        # When this connection's Hello was sent, by the monotonic clock.
+        self.hello_s = 0.0
         # How many executions the worker has allowed the node to send on this connection, and how many have arrived.
         self.credit = StreamCredit()
         # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
@@ -287,7 +289,7 @@ class NodeStream:
     async def _serve(self, channel: grpc.aio.Channel, token: Metadata) -> None:
         self._was_welcomed = False
         connect = channel.stream_stream(
-            _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
+            CONNECT_METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
         call: _Call = connect(None, metadata=(*caller_metadata(None), *token))
         writer: asyncio.Task[None] | None = None
@@ -342,7 +344,7 @@ class NodeStream:
             await self._hello(call)
 
     async def _hello(self, call: "_Call") -> None:
-        hello_s = time.monotonic()
+        self.hello_s = hello_s = time.monotonic()
         self.session = self._owner.session
         async with asyncio.timeout(_WELCOME_TIMEOUT_S):
             # Writing the Hello fails if the gRPC call broke while this stream waited for the `opening` lock. That error

@@ -1,5 +1,6 @@
 """Reads an execution with its attempts, output and result, and a job's ranges of skipped occurrences."""
 
+from collections.abc import Container
 from dataclasses import dataclass, replace
 
 from raftsched.internal.v1 import command_pb2
@@ -11,13 +12,14 @@ from raftsched.state.queries.failure_groups import failure_group_of, own_group_i
 from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, families, output_rows, shared_attempts, superseded
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
 from raftsched.store.jobs import job_table, key_rows, movable_payloads
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
@@ -74,6 +76,16 @@ def is_dead_letter_of(view: View, execution: int, session: int, token: int) -> b
         and execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
         and execution_row[rows.EXECUTION_LEASE] == keys.lease(session, token)
     )
+
+
+def leases_except(view: View, session: int, tokens: Container[int], limit: int) -> dict[int, list[int]]:
+    """Returns up to `limit` executions that the session has leased under other fencing tokens, by token."""
+    found: dict[int, list[int]] = {}
+    for key, value in with_prefix(view, view.tables.leases, keys.pack_id(session)):
+        if limit > 0 and (token := keys.unpack_pair(key)[1]) not in tokens:
+            found[token] = list(id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions))[:limit]
+            limit -= len(found[token])
+    return found
 
 
 def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
