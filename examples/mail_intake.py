@@ -25,7 +25,7 @@ def consume(name: str) -> int:
     return PAGES[name]
 
 
-@app.task(strict=True)
+@app.task
 def intake(mail: int) -> str:
     ctx = current_context()
     # This line runs again after the wait or a crash. It then gets the same children, even if the mailbox has changed.

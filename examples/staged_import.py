@@ -32,7 +32,7 @@ async def import_object(project: uuid.UUID, kind: str, number: int) -> str:
     return f"{project}/{kind}/{number}"
 
 
-@app.task(strict=True)
+@app.task
 async def import_project() -> str:
     ctx = current_context()
     # The handler starts again after each wait. Without the step, each run would create another project.

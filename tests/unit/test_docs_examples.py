@@ -19,7 +19,7 @@ from click.testing import CliRunner
 import raftsched.client
 from raftsched.cli.local.processes import Child
 from raftsched.cli.main import main
-from raftsched.client import Calendar, Client, SyncClient, Worker, tracing
+from raftsched.client import App, Calendar, Client, SyncClient, tracing
 from tests.cluster.harness import Cluster
 from tests.unit.nodes import single_node
 from tests.unit.pages import PAGES, ROOT, code_blocks, relative
@@ -157,7 +157,7 @@ async def test_the_python_blocks_of_a_page_run(page: Path, monkeypatch: pytest.M
     monkeypatch.setattr(tracing, "spans", None)
     for block in code_blocks(page, "python"):
         code = compile(block, relative(page), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-        names = {**SDK, **vars(datetime), "__name__": "example", "json": json, "app": Worker()}
+        names = {**SDK, **vars(datetime), "__name__": "example", "json": json, "app": App()}
         if "await client." in block:
             async with Client(namespace=page.stem) as client:
                 await asyncio.wait_for(eval(code, {**names, "client": client}), 2 * DEADLINE_S)

@@ -308,14 +308,14 @@ CLIENTS_OWN_CODE = re.compile(
 SAME_PRIVATE_NAMES = {
     "celery/internals.py": {"_pool"},
     "client/attempt/family.py": {"_request_id"},
-    "client/tasks/task.py": {"_request_id", "_releasable_id"},
-    "client/tasks/task_schedules.py": {"_with_time_zone", "_time_zone"},
+    "client/tasks/task.py": {"_request_id", "_releasable_id", "_default_retry"},
+    "client/tasks/task_schedules.py": {"_with_time_zone", "_time_zone", "_default_retry"},
     "client/worker/tasks.py": {"_run"},
 }
 
 
 def test_only_the_internal_interface_uses_the_private_names_of_the_clients() -> None:
-    """`_releasable_id` and the time zone pass in tasks/, because their class `Origin` exists only for tasks."""
+    """Some private names of `Origin` pass in tasks/, because that class exists only for tasks."""
     private = {
         name
         for kind in (Client, ThreadlessClient, Worker)

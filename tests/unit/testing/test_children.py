@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import (
+    App,
     ChildCounts,
     Context,
     InvalidField,
@@ -58,7 +59,8 @@ def inverses(*numbers: int) -> list[JobSpec]:
 
 
 @pytest.mark.suite("long")
-def test_the_tasks_of_the_manual_work(app: Worker, cluster: LocalCluster) -> None:
+def test_the_tasks_of_the_manual_work(cluster: LocalCluster) -> None:
+    app = App()
     names: dict[str, Any] = {**globals(), "app": app}
     for block in code_blocks(ROOT / "docs" / "children.md", "python"):
         if "@app.task" in block:
