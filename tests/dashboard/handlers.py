@@ -75,6 +75,13 @@ async def approve(context: Context) -> object:
     return await context.await_(signal="approved", timeout=3600)
 
 
+@app.handler("orders.refund", strict=True)
+def refund(context: Context) -> None:
+    context.step("reserve", str)
+    if not isinstance(context.wait(signal="amount"), int):
+        raise PermanentError("the amount is no number")
+
+
 @app.handler("orders.checkout", strict=True)
 def checkout(context: Context) -> None:
     """Handles the failures of a step and of a child, and waits for two signals. The signal "cancelled" fails it."""

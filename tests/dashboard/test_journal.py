@@ -23,6 +23,27 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
     shop.call("POST", f"jobs/{job}:delete")
 
 
+def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, "orders.refund")
+    shop.call("POST", f"jobs/{job}:signal", signal="amount", value="ten")
+    shop.run_of(job, "DEAD_LETTER")
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Replay")
+    expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
+    visitor.sees("gets the same value", within=visitor.dialog)
+    visitor.dialog.get_by_label("Begin at").select_option("@0")
+    visitor.sees("can run again", "reserve", within=visitor.dialog)
+    visitor.press("Close", visitor.dialog)
+
+    visitor.press("Replay")
+    visitor.press("Begin at amount", visitor.dialog)
+    visitor.sees("No finished step runs again", "Send it again", within=visitor.dialog)
+    visitor.check_accessibility()
+    visitor.confirm("Replay")
+    shop.call("POST", f"jobs/{job}:signal", signal="amount", value=10)
+    shop.run_of(job, "SUCCEEDED")
+
+
 def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, "orders.checkout", payload={"items": 36})
     run = shop.run_of(job, "SNOOZED")

@@ -14,8 +14,10 @@ class Deferral(JobKeys):
         # For each execution that has ended while it ran: the jobs for which its handler counts until it stops.
         self._counts_for: dict[Execution, set[Job]] = {}
 
-    def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
-        if not super().replay(execution, keep_progress=keep_progress, afresh=afresh):
+    def replay(
+        self, execution: Execution, *, keep_progress: bool, afresh: bool = False, start: int | None = None
+    ) -> bool:
+        if not super().replay(execution, keep_progress=keep_progress, afresh=afresh, start=start):
             return False
         fresh = execution.job.executions[-1]
         fresh.is_replay = True

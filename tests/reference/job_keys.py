@@ -135,12 +135,14 @@ class JobKeys(Trees):
             taken[key_of(job.spec)] = job
         return True
 
-    def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
+    def replay(
+        self, execution: Execution, *, keep_progress: bool, afresh: bool = False, start: int | None = None
+    ) -> bool:
         if execution.refuses_replay or not self.has_places_for([execution]):
             return False
         if outdated := self.places(execution.job.spec)[1]:
             self._revoke(outdated)
-        return super().replay(execution, keep_progress=keep_progress, afresh=afresh)
+        return super().replay(execution, keep_progress=keep_progress, afresh=afresh, start=start)
 
     def _is_too_late(self, job: Job) -> bool:
         deadline_ms = job.unfinished[0].deadline_ms if job.has_fired else self._deadline_ms(job, job.next_ms)

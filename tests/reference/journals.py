@@ -70,6 +70,40 @@ class Journals(Deployments):
         if execution.warned_run != execution.run:
             execution.failures = 0
 
+    def start_of(self, execution: Execution, from_entry: str) -> int | None:
+        """Returns the position at which a replay from this entry begins, or None if it must be refused."""
+        journal = execution.family.journal
+        calls, entries = [*journal], [*journal.values()]
+        named = [
+            calls.index(("STEP", name, 0)) if kind == "STEP" else at
+            for at, (kind, name, _) in enumerate(calls)
+            if (kind, name) == ("STEP", from_entry) or (kind == "WAIT" and from_entry in name[2])
+        ]
+        start = int(from_entry[1:]) if from_entry.startswith("@") else named[-1] if named else len(calls)
+        kinds = [kind for kind, _, _ in calls[start:]]
+        if not kinds or kinds[0] == "PATCH" or {"SPAWN", "CANCEL"} & {*kinds}:
+            return None
+        handled = [spawn for entry in entries[start:] if entry.is_handled for spawn in entry.failed_spawns]
+        is_divided = any(entry in entries[:start] for spawn in handled for entry in spawn.seen_failing_by)
+        return None if is_divided else start
+
+    def _forget(self, execution: Execution, start: int) -> None:
+        """Forgets the journal from this position on, and the signal which the wait at that position has returned."""
+        family, shared = execution.family, execution.job.shared_signals
+        first, *_ = forgotten = [family.journal.pop(call) for call in [*family.journal][start:]]
+        if family.wait and family.wait.identity not in family.journal:
+            family.wait = None
+        for spawn in family.spawns.values():
+            kept = [entry for entry in spawn.seen_failing_by if entry not in forgotten]
+            if spawn.seen_failing_by and not kept:
+                family.handled -= {*spawn.children}
+            spawn.seen_failing_by = kept
+        if first.signal and execution.signals.get(first.signal) == first.value:
+            del execution.signals[first.signal]
+            is_of_other_run = execution.is_triggered and first.signal in execution.job.signals
+            if shared.get(first.signal, (None,))[0] == first.value and not is_of_other_run:
+                del shared[first.signal]
+
     def _reopen(self, family: Family) -> None:
         """Prepares the journal for a replay that continues it."""
         for entry in family.journal.values():

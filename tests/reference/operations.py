@@ -346,6 +346,9 @@ def change_executions(world: World, step: Step) -> None:
     if settings and "trees" in world.features and step.rng.random() < 0.2:
         settings = {"keep_progress": False, "afresh": True}
     change, client = partial(getattr(world.model, verb), **settings), world.clients[step.namespace]
+    if verb == "replay" and (flows := [one for one in found if one.family.journal]) and step.rng.random() < 0.5:
+        tree_calls.replay_from_entry(world, step, step.rng.choice(flows))
+        return
     if step.rng.random() < 0.3:
         command, kind = {
             "replay": ("dead-letter replay", BulkKind.REPLAY_DEAD_LETTERS),

@@ -175,6 +175,27 @@ def amend(world: World, step: Step, execution: Execution) -> None:
     expect(_call(world, "AmendJournal", request), True, JOURNAL_RULE)
 
 
+def replay_from_entry(world: World, step: Step, dead: Execution) -> None:
+    """Names any entry of the journal, so some replays are refused."""
+    model, client, calls = world.model, world.clients[step.namespace], [*dead.family.journal.items()]
+    (kind, name, _), _ = calls[position := step.rng.randrange(len(calls))]
+    names = [name] if kind == "STEP" else name[2] if kind == "WAIT" else []
+    from_entry = step.rng.choice([f"@{position}", *names])
+    step.text, step.targets, step.ends = f"replay {dead.id} of {dead.job} from {from_entry}", [dead.job], False
+    keeps_payload = dead.has_own_payload or dead.payload == dead.job.spec.payload
+    start = model.start_of(dead, from_entry) if keeps_payload else None
+    if expect(
+        preview := attempt(client.preview_replay, dead.id, from_entry=from_entry), start is not None, JOURNAL_RULE
+    ):
+        finished = [
+            call[1] for call, one in calls[start:] if call[0] == "STEP" and one.outcome in ("DONE", "RESULT_LOST")
+        ]
+        _compare("the finished steps", [*preview.finished_steps], finished, JOURNAL_RULE)
+    step.is_audited = start is not None and not dead.refuses_replay and model.has_places_for([dead])
+    if expect(attempt(client.replay, [dead.id], from_entry=from_entry), step.is_audited, JOURNAL_RULE):
+        model.replay(dead, keep_progress=False, start=start)
+
+
 def _lease(world: World, execution: Execution) -> dict[str, int]:
     return {"execution_id": execution.id, "token": world.tokens[execution.id]}
 

@@ -158,7 +158,9 @@ class Trees(Journals):
             return dead_letter.stays_superseded
         return job.is_being_handled or (job.is_handled and (job.parent.strict or job.is_needed))
 
-    def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
+    def replay(
+        self, execution: Execution, *, keep_progress: bool, afresh: bool = False, start: int | None = None
+    ) -> bool:
         if execution.is_resolved or not super().replay(execution, keep_progress=keep_progress):
             return False
         fresh, family, job = self.started[-1], execution.family, execution.job
@@ -175,6 +177,8 @@ class Trees(Journals):
             self._cancel_family(family)
             return True
         fresh.family = family
+        if start is not None:
+            self._forget(execution, start)
         self._reopen(family)
         for child in family.children:
             child.parent = fresh

@@ -1742,6 +1742,156 @@ func (x *GetJournalResponse) GetIndex() uint64 {
 	return 0
 }
 
+type PreviewReplayRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A dead letter that is neither replayed nor discarded.
+	ExecutionId uint64 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// See ReplayDeadLettersRequest.from_entry. Empty for a plain replay.
+	FromEntry     string       `protobuf:"bytes,2,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewReplayRequest) Reset() {
+	*x = PreviewReplayRequest{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewReplayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewReplayRequest) ProtoMessage() {}
+
+func (x *PreviewReplayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewReplayRequest.ProtoReflect.Descriptor instead.
+func (*PreviewReplayRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PreviewReplayRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *PreviewReplayRequest) GetFromEntry() string {
+	if x != nil {
+		return x.FromEntry
+	}
+	return ""
+}
+
+func (x *PreviewReplayRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type PreviewReplayResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With `from_entry`: the names of the forgotten steps that have taken effect, in order. They can run again.
+	FinishedSteps    []string `protobuf:"bytes,1,rep,name=finished_steps,json=finishedSteps,proto3" json:"finished_steps,omitempty"`
+	ForgottenEntries uint32   `protobuf:"varint,2,opt,name=forgotten_entries,json=forgottenEntries,proto3" json:"forgotten_entries,omitempty"`
+	// The signal that must be sent again after the replay; empty if there is none.
+	ForgottenSignal string `protobuf:"bytes,3,opt,name=forgotten_signal,json=forgottenSignal,proto3" json:"forgotten_signal,omitempty"`
+	// Says why this replay may not help, for example because it would only repeat a stored error. Usually empty.
+	Warning string `protobuf:"bytes,4,opt,name=warning,proto3" json:"warning,omitempty"`
+	// With the warning of a plain replay: a `from_entry` that avoids the problem; empty if there is none.
+	SuggestedEntry string `protobuf:"bytes,5,opt,name=suggested_entry,json=suggestedEntry,proto3" json:"suggested_entry,omitempty"`
+	Index          uint64 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PreviewReplayResponse) Reset() {
+	*x = PreviewReplayResponse{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewReplayResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewReplayResponse) ProtoMessage() {}
+
+func (x *PreviewReplayResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewReplayResponse.ProtoReflect.Descriptor instead.
+func (*PreviewReplayResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PreviewReplayResponse) GetFinishedSteps() []string {
+	if x != nil {
+		return x.FinishedSteps
+	}
+	return nil
+}
+
+func (x *PreviewReplayResponse) GetForgottenEntries() uint32 {
+	if x != nil {
+		return x.ForgottenEntries
+	}
+	return 0
+}
+
+func (x *PreviewReplayResponse) GetForgottenSignal() string {
+	if x != nil {
+		return x.ForgottenSignal
+	}
+	return ""
+}
+
+func (x *PreviewReplayResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+func (x *PreviewReplayResponse) GetSuggestedEntry() string {
+	if x != nil {
+		return x.SuggestedEntry
+	}
+	return ""
+}
+
+func (x *PreviewReplayResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type AmendJournalRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -1763,7 +1913,7 @@ type AmendJournalRequest struct {
 
 func (x *AmendJournalRequest) Reset() {
 	*x = AmendJournalRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1925,7 @@ func (x *AmendJournalRequest) String() string {
 func (*AmendJournalRequest) ProtoMessage() {}
 
 func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1938,7 @@ func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalRequest.ProtoReflect.Descriptor instead.
 func (*AmendJournalRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AmendJournalRequest) GetExecutionId() uint64 {
@@ -1851,7 +2001,7 @@ type AmendJournalResponse struct {
 
 func (x *AmendJournalResponse) Reset() {
 	*x = AmendJournalResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +2013,7 @@ func (x *AmendJournalResponse) String() string {
 func (*AmendJournalResponse) ProtoMessage() {}
 
 func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +2026,7 @@ func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalResponse.ProtoReflect.Descriptor instead.
 func (*AmendJournalResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AmendJournalResponse) GetPatched() bool {
@@ -2044,7 +2194,19 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x1a.raftsched.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +
 	"\asummary\x18\x03 \x01(\v2\x1c.raftsched.v1.JournalSummaryR\asummary\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xf2\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\x87\x01\n" +
+	"\x14PreviewReplayRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x1d\n" +
+	"\n" +
+	"from_entry\x18\x02 \x01(\tR\tfromEntry\x12-\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xef\x01\n" +
+	"\x15PreviewReplayResponse\x12%\n" +
+	"\x0efinished_steps\x18\x01 \x03(\tR\rfinishedSteps\x12+\n" +
+	"\x11forgotten_entries\x18\x02 \x01(\rR\x10forgottenEntries\x12)\n" +
+	"\x10forgotten_signal\x18\x03 \x01(\tR\x0fforgottenSignal\x12\x18\n" +
+	"\awarning\x18\x04 \x01(\tR\awarning\x12'\n" +
+	"\x0fsuggested_entry\x18\x05 \x01(\tR\x0esuggestedEntry\x12\x14\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"\xf2\x01\n" +
 	"\x13AmendJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
@@ -2077,7 +2239,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x14JOURNAL_OUTCOME_DONE\x10\x02\x12\x1a\n" +
 	"\x16JOURNAL_OUTCOME_FAILED\x10\x03\x12\x1d\n" +
 	"\x19JOURNAL_OUTCOME_TIMED_OUT\x10\x04\x12\x1f\n" +
-	"\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x052\xe0\x04\n" +
+	"\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x052\xba\x05\n" +
 	"\fChildService\x12X\n" +
 	"\rSpawnChildren\x12\".raftsched.v1.SpawnChildrenRequest\x1a#.raftsched.v1.SpawnChildrenResponse\x12L\n" +
 	"\tCheckWait\x12\x1e.raftsched.v1.CheckWaitRequest\x1a\x1f.raftsched.v1.CheckWaitResponse\x12[\n" +
@@ -2086,7 +2248,8 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponse\x12O\n" +
 	"\n" +
 	"GetJournal\x12\x1f.raftsched.v1.GetJournalRequest\x1a .raftsched.v1.GetJournalResponse\x12U\n" +
-	"\fAmendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponseB\x86\x01\n" +
+	"\fAmendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponse\x12X\n" +
+	"\rPreviewReplay\x12\".raftsched.v1.PreviewReplayRequest\x1a#.raftsched.v1.PreviewReplayResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"ChildProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -2103,7 +2266,7 @@ func file_raftsched_v1_child_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_child_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_raftsched_v1_child_proto_goTypes = []any{
 	(WaitOutcome)(0),               // 0: raftsched.v1.WaitOutcome
 	(JournalEntryType)(0),          // 1: raftsched.v1.JournalEntryType
@@ -2124,68 +2287,73 @@ var file_raftsched_v1_child_proto_goTypes = []any{
 	(*StepCall)(nil),               // 16: raftsched.v1.StepCall
 	(*GetJournalRequest)(nil),      // 17: raftsched.v1.GetJournalRequest
 	(*GetJournalResponse)(nil),     // 18: raftsched.v1.GetJournalResponse
-	(*AmendJournalRequest)(nil),    // 19: raftsched.v1.AmendJournalRequest
-	(*AmendJournalResponse)(nil),   // 20: raftsched.v1.AmendJournalResponse
-	(*Job)(nil),                    // 21: raftsched.v1.Job
-	(*durationpb.Duration)(nil),    // 22: google.protobuf.Duration
-	(*ChildCounts)(nil),            // 23: raftsched.v1.ChildCounts
-	(ResultEncoding)(0),            // 24: raftsched.v1.ResultEncoding
-	(*ReadOptions)(nil),            // 25: raftsched.v1.ReadOptions
-	(JobState)(0),                  // 26: raftsched.v1.JobState
-	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
-	(*JournalSummary)(nil),         // 28: raftsched.v1.JournalSummary
-	(*JobName)(nil),                // 29: raftsched.v1.JobName
+	(*PreviewReplayRequest)(nil),   // 19: raftsched.v1.PreviewReplayRequest
+	(*PreviewReplayResponse)(nil),  // 20: raftsched.v1.PreviewReplayResponse
+	(*AmendJournalRequest)(nil),    // 21: raftsched.v1.AmendJournalRequest
+	(*AmendJournalResponse)(nil),   // 22: raftsched.v1.AmendJournalResponse
+	(*Job)(nil),                    // 23: raftsched.v1.Job
+	(*durationpb.Duration)(nil),    // 24: google.protobuf.Duration
+	(*ChildCounts)(nil),            // 25: raftsched.v1.ChildCounts
+	(ResultEncoding)(0),            // 26: raftsched.v1.ResultEncoding
+	(*ReadOptions)(nil),            // 27: raftsched.v1.ReadOptions
+	(JobState)(0),                  // 28: raftsched.v1.JobState
+	(*timestamppb.Timestamp)(nil),  // 29: google.protobuf.Timestamp
+	(*JournalSummary)(nil),         // 30: raftsched.v1.JournalSummary
+	(*JobName)(nil),                // 31: raftsched.v1.JobName
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
-	21, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
-	22, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
+	23, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
+	24, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
 	0,  // 2: raftsched.v1.CheckWaitResponse.outcome:type_name -> raftsched.v1.WaitOutcome
-	23, // 3: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
-	24, // 4: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	25, // 3: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
+	26, // 4: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
 	14, // 5: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
-	25, // 6: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
+	27, // 6: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
 	11, // 7: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
-	23, // 8: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
-	26, // 9: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
-	24, // 10: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
-	23, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
-	27, // 12: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
-	27, // 13: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
-	28, // 14: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
-	29, // 15: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	24, // 16: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	25, // 8: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
+	28, // 9: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
+	26, // 10: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
+	25, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
+	29, // 12: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
+	29, // 13: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
+	30, // 14: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
+	31, // 15: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	26, // 16: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
 	1,  // 17: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
 	2,  // 18: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
-	27, // 19: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
-	27, // 20: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
-	24, // 21: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	29, // 19: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	29, // 20: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	26, // 21: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
 	15, // 22: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
-	23, // 23: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	25, // 23: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
 	11, // 24: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
-	27, // 25: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	29, // 25: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
 	15, // 26: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
-	25, // 27: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	27, // 27: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
 	14, // 28: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
-	28, // 29: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
-	3,  // 30: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	5,  // 31: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	7,  // 32: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	9,  // 33: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	12, // 34: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	17, // 35: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
-	19, // 36: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
-	4,  // 37: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	6,  // 38: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	8,  // 39: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	10, // 40: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	13, // 41: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	18, // 42: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
-	20, // 43: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
-	37, // [37:44] is the sub-list for method output_type
-	30, // [30:37] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	30, // 29: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	27, // 30: raftsched.v1.PreviewReplayRequest.read:type_name -> raftsched.v1.ReadOptions
+	3,  // 31: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 32: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	7,  // 33: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	9,  // 34: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	12, // 35: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	17, // 36: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	21, // 37: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	19, // 38: raftsched.v1.ChildService.PreviewReplay:input_type -> raftsched.v1.PreviewReplayRequest
+	4,  // 39: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	6,  // 40: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	8,  // 41: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	10, // 42: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	13, // 43: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	18, // 44: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	22, // 45: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	20, // 46: raftsched.v1.ChildService.PreviewReplay:output_type -> raftsched.v1.PreviewReplayResponse
+	39, // [39:47] is the sub-list for method output_type
+	31, // [31:39] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }
@@ -2203,7 +2371,7 @@ func file_raftsched_v1_child_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_child_proto_rawDesc), len(file_raftsched_v1_child_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	ChildService_SignalJob_FullMethodName      = "/raftsched.v1.ChildService/SignalJob"
 	ChildService_GetJournal_FullMethodName     = "/raftsched.v1.ChildService/GetJournal"
 	ChildService_AmendJournal_FullMethodName   = "/raftsched.v1.ChildService/AmendJournal"
+	ChildService_PreviewReplay_FullMethodName  = "/raftsched.v1.ChildService/PreviewReplay"
 )
 
 // ChildServiceClient is the client API for ChildService service.
@@ -53,6 +54,9 @@ type ChildServiceClient interface {
 	GetJournal(ctx context.Context, in *GetJournalRequest, opts ...grpc.CallOption) (*GetJournalResponse, error)
 	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
 	AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error)
+	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+	// where the journal rules that replay out. Since 1.0.0.
+	PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error)
 }
 
 type childServiceClient struct {
@@ -133,6 +137,16 @@ func (c *childServiceClient) AmendJournal(ctx context.Context, in *AmendJournalR
 	return out, nil
 }
 
+func (c *childServiceClient) PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewReplayResponse)
+	err := c.cc.Invoke(ctx, ChildService_PreviewReplay_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ChildServiceServer is the server API for ChildService service.
 // All implementations must embed UnimplementedChildServiceServer
 // for forward compatibility.
@@ -158,6 +172,9 @@ type ChildServiceServer interface {
 	GetJournal(context.Context, *GetJournalRequest) (*GetJournalResponse, error)
 	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
 	AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error)
+	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+	// where the journal rules that replay out. Since 1.0.0.
+	PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error)
 	mustEmbedUnimplementedChildServiceServer()
 }
 
@@ -188,6 +205,9 @@ func (UnimplementedChildServiceServer) GetJournal(context.Context, *GetJournalRe
 }
 func (UnimplementedChildServiceServer) AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AmendJournal not implemented")
+}
+func (UnimplementedChildServiceServer) PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PreviewReplay not implemented")
 }
 func (UnimplementedChildServiceServer) mustEmbedUnimplementedChildServiceServer() {}
 func (UnimplementedChildServiceServer) testEmbeddedByValue()                      {}
@@ -336,6 +356,24 @@ func _ChildService_AmendJournal_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChildService_PreviewReplay_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewReplayRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChildServiceServer).PreviewReplay(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChildService_PreviewReplay_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChildServiceServer).PreviewReplay(ctx, req.(*PreviewReplayRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ChildService_ServiceDesc is the grpc.ServiceDesc for ChildService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -370,6 +408,10 @@ var ChildService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AmendJournal",
 			Handler:    _ChildService_AmendJournal_Handler,
+		},
+		{
+			MethodName: "PreviewReplay",
+			Handler:    _ChildService_PreviewReplay_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -2523,7 +2523,17 @@ type ReplayDeadLettersRequest struct {
 	KeepProgress bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
 	// Starts each new execution with an empty journal, and cancels the unfinished children of its dead letter. A replay
 	// with a changed payload always does so. Excludes keep_progress, and needs cluster level 5.
-	Afresh        bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	Afresh bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	// Begins the replay at a step or a wait, by forgetting that entry of the journal and all later ones. It is a step's
+	// name, the name of a signal that a wait is for, or "@" and the entry's position. A name means the newest such step
+	// or wait, and a step that was tried several times begins with its first try.
+	//
+	// The signal that this wait has returned is forgotten too, so it can be sent again; all other signals stay. The
+	// replay is refused if it would forget a spawn, a cancel of children, or more than 5,000 entries or 64 MiB.
+	// ChildService.PreviewReplay lists the finished steps that would run again.
+	//
+	// It takes one execution, excludes keep_progress and afresh, and needs cluster level 8. Since 1.0.0.
+	FromEntry     string `protobuf:"bytes,5,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2584,6 +2594,13 @@ func (x *ReplayDeadLettersRequest) GetAfresh() bool {
 		return x.Afresh
 	}
 	return false
+}
+
+func (x *ReplayDeadLettersRequest) GetFromEntry() string {
+	if x != nil {
+		return x.FromEntry
+	}
+	return ""
 }
 
 type ReplayDeadLettersResponse struct {
@@ -4158,13 +4175,15 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
 	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\x123\n" +
-	"\x06totals\x18\x05 \x01(\v2\x1b.raftsched.v1.FailureTotalsR\x06totals\"\xaf\x01\n" +
+	"\x06totals\x18\x05 \x01(\v2\x1b.raftsched.v1.FailureTotalsR\x06totals\"\xce\x01\n" +
 	"\x18ReplayDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12#\n" +
 	"\rkeep_progress\x18\x03 \x01(\bR\fkeepProgress\x12\x16\n" +
-	"\x06afresh\x18\x04 \x01(\bR\x06afreshB\r\n" +
+	"\x06afresh\x18\x04 \x01(\bR\x06afresh\x12\x1d\n" +
+	"\n" +
+	"from_entry\x18\x05 \x01(\tR\tfromEntryB\r\n" +
 	"\v_request_id\"]\n" +
 	"\x19ReplayDeadLettersResponse\x12*\n" +
 	"\x11new_execution_ids\x18\x01 \x03(\x04R\x0fnewExecutionIds\x12\x14\n" +

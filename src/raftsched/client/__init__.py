@@ -75,7 +75,7 @@ _EXPORTS = {
         "HandlerFigures HandlerOrder HandlerPeriods HandlerReport HandlerStats HandlerSteps Slowdown"
     ),
     "types.health": "ClusterHealth DiskForecast HealthProblem HealthProblemKind Storage Verdict",
-    "types.journals": "JournalEntry JournalEntryType JournalOutcome",
+    "types.journals": "JournalEntry JournalEntryType JournalOutcome ReplayPreview",
     "types.key_values": "KeyValue KeyWrite SetStatus",
     "types.outputs": "OutputPart",
     "types.policies": "IfRunning IfWaiting LONG_RETRY",
@@ -247,7 +247,7 @@ if TYPE_CHECKING:
         Storage,
         Verdict,
     )
-    from raftsched.client.types.journals import JournalEntry, JournalEntryType, JournalOutcome
+    from raftsched.client.types.journals import JournalEntry, JournalEntryType, JournalOutcome, ReplayPreview
     from raftsched.client.types.key_values import KeyValue, KeyWrite, SetStatus
     from raftsched.client.types.outputs import OutputPart
     from raftsched.client.types.policies import LONG_RETRY, IfRunning, IfWaiting
@@ -500,6 +500,7 @@ __all__ = [
     "ReceivedBroadcasts",
     "Refreshed",
     "Refusal",
+    "ReplayPreview",
     "ResourceKind",
     "ResultRemoved",
     "Retention",

@@ -197,6 +197,7 @@ class SyncClient:
     executions = _iterating(Client.executions)
     children = _iterating(Client.children)
     journal = _iterating(Client.journal)
+    preview_replay = _blocking(Client.preview_replay)
     signal = _blocking(Client.signal)
     signal_execution = _blocking(Client.signal_execution)
     find_executions = _iterating(Client.find_executions)

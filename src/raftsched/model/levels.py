@@ -217,6 +217,7 @@ MINOR_GUARDS = 8  # Only a line that begins with `test` or `[` has minor failure
 COUNTED_COURSES = 8  # An edit of a named schedule keeps its count of runs for `max_runs`.
 DATES_IN_ORDER = 8  # A named schedule's new date replaces the old date's retries, and runs if it follows the last run.
 DISCARDS_BEYOND_GAPS = 8  # A removed schedule's dead letters are discarded even if retention has removed its last run.
+REPLAYS_FROM_ENTRY = 8  # A replay can begin at a step or a wait, and forgets the journal from there on.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
 FINISHED_SLEEPS = 8  # A sleep that is over is DONE in the journal, so that a replay does not sleep again.
 LARGE_STEPS = 8  # A step's result may have 1 MiB.

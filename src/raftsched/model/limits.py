@@ -227,6 +227,9 @@ WAIT_TIMEOUT_MAX_MS = YEAR_MS
 # Only under a lease without a journal.
 TIMED_OUT_WAITS_MAX = 1_000
 JOURNAL_MAX_ENTRIES = 1_000_000
+# How far from the end of its journal a replay can begin. It forgets those entries in one command.
+REPLAY_FROM_MAX_ENTRIES = 5_000
+REPLAY_FROM_MAX_BYTES = 64 << 20
 JOURNAL_WARNING_MAX_LENGTH = 1_000
 PATCH_NAME_MAX_LENGTH = 150
 STEP_RESULT_MAX_BYTES = 1024 * 1024

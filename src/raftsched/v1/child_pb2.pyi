@@ -337,6 +337,32 @@ class GetJournalResponse(_message.Message):
     index: int
     def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., summary: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
+class PreviewReplayRequest(_message.Message):
+    __slots__ = ("execution_id", "from_entry", "read")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    FROM_ENTRY_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    from_entry: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, execution_id: _Optional[int] = ..., from_entry: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class PreviewReplayResponse(_message.Message):
+    __slots__ = ("finished_steps", "forgotten_entries", "forgotten_signal", "warning", "suggested_entry", "index")
+    FINISHED_STEPS_FIELD_NUMBER: _ClassVar[int]
+    FORGOTTEN_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    FORGOTTEN_SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    SUGGESTED_ENTRY_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    finished_steps: _containers.RepeatedScalarFieldContainer[str]
+    forgotten_entries: int
+    forgotten_signal: str
+    warning: str
+    suggested_entry: str
+    index: int
+    def __init__(self, finished_steps: _Optional[_Iterable[str]] = ..., forgotten_entries: _Optional[int] = ..., forgotten_signal: _Optional[str] = ..., warning: _Optional[str] = ..., suggested_entry: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+
 class AmendJournalRequest(_message.Message):
     __slots__ = ("execution_id", "token", "patch", "warning", "unhandled_steps", "unhandled_spawns", "concurrent")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]

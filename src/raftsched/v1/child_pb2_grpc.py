@@ -72,6 +72,11 @@ class ChildServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
                 _registered_method=True)
+        self.PreviewReplay = channel.unary_unary(
+                '/raftsched.v1.ChildService/PreviewReplay',
+                request_serializer=raftsched_dot_v1_dot_child__pb2.PreviewReplayRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_child__pb2.PreviewReplayResponse.FromString,
+                _registered_method=True)
 
 
 class ChildServiceServicer(object):
@@ -132,6 +137,14 @@ class ChildServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PreviewReplay(self, request, context):
+        """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+        where the journal rules that replay out. Since 1.0.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChildServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -169,6 +182,11 @@ def add_ChildServiceServicer_to_server(servicer, server):
                     servicer.AmendJournal,
                     request_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.SerializeToString,
+            ),
+            'PreviewReplay': grpc.unary_unary_rpc_method_handler(
+                    servicer.PreviewReplay,
+                    request_deserializer=raftsched_dot_v1_dot_child__pb2.PreviewReplayRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_child__pb2.PreviewReplayResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -363,6 +381,33 @@ class ChildService(object):
             '/raftsched.v1.ChildService/AmendJournal',
             raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
             raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PreviewReplay(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ChildService/PreviewReplay',
+            raftsched_dot_v1_dot_child__pb2.PreviewReplayRequest.SerializeToString,
+            raftsched_dot_v1_dot_child__pb2.PreviewReplayResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -56,6 +56,10 @@ class ChildServiceStub:
     """
     AmendJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]
     """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+    PreviewReplay: _grpc.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]
+    """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+    where the journal rules that replay out. Since 1.0.0.
+    """
 
 @_typing.type_check_only
 class ChildServiceAsyncStub(ChildServiceStub):
@@ -85,6 +89,10 @@ class ChildServiceAsyncStub(ChildServiceStub):
     """
     AmendJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]  # type: ignore[assignment]
     """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+    PreviewReplay: _aio.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]  # type: ignore[assignment]
+    """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+    where the journal rules that replay out. Since 1.0.0.
+    """
 
 class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
     """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
@@ -153,5 +161,15 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.AmendJournalResponse, _abc.Awaitable[_child_pb2.AmendJournalResponse]]:
         """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+
+    @_abc_1.abstractmethod
+    def PreviewReplay(
+        self,
+        request: _child_pb2.PreviewReplayRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_child_pb2.PreviewReplayResponse, _abc.Awaitable[_child_pb2.PreviewReplayResponse]]:
+        """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
+        where the journal rules that replay out. Since 1.0.0.
+        """
 
 def add_ChildServiceServicer_to_server(servicer: ChildServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -15,7 +15,15 @@ from unittest import mock
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import ExecutionNotFound, JobStateForbids, KeyNotOwned, LeaseOver, RaftschedError
+from raftsched.model.errors import (
+    ExecutionNotFound,
+    InvalidField,
+    JobStateForbids,
+    KeyNotOwned,
+    LeaseOver,
+    NodeTooOld,
+    RaftschedError,
+)
 from raftsched.model.retry import WAITING_CLASS
 from raftsched.state.commands import family_work
 from raftsched.state.context import ApplyContext
@@ -221,6 +229,7 @@ class TreeClient(SimClient):
         super().__init__(number, **parts)
         self._watch = watch
         self._roots: list[int] = []
+        self._asked_to_replay: set[int] = set()
 
     def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         return (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root)
@@ -263,6 +272,35 @@ class TreeClient(SimClient):
 
     async def _replay_root(self) -> None:
         found = await self._call("dead_letters", execution_pb2.ListDeadLettersRequest(read={"linearizable": True}))
-        if ids := [one.execution.id for one in found.dead_letters if one.execution.job_id in self._roots]:
-            await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=[self._rng.choice(ids)]))
+        if roots := [one.execution for one in found.dead_letters if one.execution.job_id in self._roots]:
+            dead = self._rng.choice(roots)
+            if not (dead.journal.entries and await self._replay_from_step(dead)):
+                self._asked_to_replay.add(dead.id)
+                await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=[dead.id]))
             self._ledger.count("replayed trees")
+
+    async def _replay_from_step(self, dead: execution_pb2.Execution) -> bool:
+        """Replays from the journal's last step. Returns False if there is none, or if the cluster refuses."""
+        read = child_pb2.GetJournalRequest(execution_id=dead.id, read={"linearizable": True})
+        entries = (await self._call("GetJournal", read)).entries
+        if not (firsts := [one for one in entries if one.type == child_pb2.JOURNAL_ENTRY_TYPE_STEP and not one.repeat]):
+            return False
+        forgotten = entries[firsts[-1].position :]
+        has_spawn = any(entry.spawn for entry in forgotten)
+        if not has_spawn:
+            self._watch.journals.may_forget(dead.job_id, forgotten)
+        request = execution_pb2.ReplayDeadLettersRequest(execution_ids=[dead.id], from_entry=firsts[-1].name)
+        is_first = dead.id not in self._asked_to_replay
+        self._asked_to_replay.add(dead.id)
+        try:
+            response = await self._call("replay", request)
+        except (InvalidField, NodeTooOld):
+            self._ledger.count("refused replays from a step")
+            return False
+        # An earlier call without a response may have replayed the dead letter already.
+        if is_first and has_spawn:
+            raise Violation(f"the replay of execution {dead.id} has forgotten a spawn")
+        if is_first:
+            self._watch.journals.has_forgotten(dead.job_id, forgotten, response.index)
+            self._ledger.count("replays from a step")
+        return True

@@ -1,6 +1,7 @@
 """Checks that a settled outcome never changes, by the responses that handlers get."""
 
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftsched.v1 import child_pb2
@@ -27,13 +28,32 @@ def _outcome_of(entry: JournalEntry) -> tuple[object, ...]:
 
 
 class JournalWatch:
-    """The outcomes that must be final, by job and identity. Every simulated replay continues its journal."""
+    """The outcomes that must be final, by job and identity. Every simulated replay continues its journal.
+
+    A replay may forget a step and the later entries. Their outcomes are then not final, and must not return.
+    """
 
     def __init__(self) -> None:
         self._settled: defaultdict[int, dict[tuple[object, ...], _Settled]] = defaultdict(dict)
+        # For each job, the entries that a requested replay may forget, and what each confirmed one has forgotten.
+        self._forgettable: defaultdict[int, set[tuple[object, ...]]] = defaultdict(set)
+        self._forgotten: defaultdict[int, list[tuple[int, set[object]]]] = defaultdict(list)
+
+    def may_forget(self, job: int, entries: Sequence[JournalEntry]) -> None:
+        """Call before asking for a replay from the first of these entries."""
+        for identity in map(identity_of, entries):
+            self._forgettable[job].add(identity)
+            self._settled[job].pop(identity, None)
+
+    def has_forgotten(self, job: int, entries: Sequence[JournalEntry], index: int) -> None:
+        """Notes a confirmed replay. No two runs give a step the same outcome, so these must never be read again."""
+        steps = [entry for entry in entries if entry.type == child_pb2.JOURNAL_ENTRY_TYPE_STEP and is_settled(entry)]
+        self._forgotten[job].append((index, {(identity_of(step), _outcome_of(step)) for step in steps}))
 
     def settle(self, job: int, entry: JournalEntry, index: int) -> None:
         """Notes a confirmed success, or a failure after which the cluster has confirmed another call of the run."""
+        if identity_of(entry) in self._forgettable[job]:
+            return
         first = self._settled[job].setdefault(identity_of(entry), _Settled(index, _outcome_of(entry)))
         if first.outcome != _outcome_of(entry):
             raise Violation(f"a settled outcome has changed: job {job} had {first.outcome}, and now has {entry}")
@@ -45,5 +65,8 @@ class JournalWatch:
         for identity, known in self._settled[job].items():
             if known.since_index <= response.index and identity not in settled:
                 raise Violation(f"a settled outcome is open again: job {job} had {identity}, and now has {response}")
+        outcomes = {(identity, _outcome_of(entry)) for identity, entry in settled.items()}
+        if any(index <= response.index and outcomes & gone for index, gone in self._forgotten[job]):
+            raise Violation(f"a replay has not forgotten a step: job {job} has {response}")
         for entry in settled.values():
             self.settle(job, entry, response.index)

@@ -32,6 +32,11 @@ def act(actions: list[str]) -> None:
             case ["step", name]:
                 with suppress(PermanentError):
                     context.step(name, part, name)
+            case ["compensate"]:
+                try:
+                    context.step("fail", part, "fail")
+                finally:
+                    context.step("undo", part, "undo")
             case ["spawn", *names]:
                 parts = context.spawn([part.prepare(name) for name in names], key=f"s{number}")
             case ["cancel"]:

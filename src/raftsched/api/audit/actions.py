@@ -73,8 +73,9 @@ def _reschedule(reschedule: command_pb2.RescheduleJob, _store: Store) -> AuditRe
 
 
 def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDeadLetters, _store: Store) -> AuditRecord:
-    afresh = isinstance(named, command_pb2.ReplayDeadLetters) and named.afresh
-    return AuditRecord(changes=arguments(executions=list(id_columns.unpack_ids(named.executions)), afresh=afresh))
+    how = named if isinstance(named, command_pb2.ReplayDeadLetters) else command_pb2.ReplayDeadLetters()
+    executions = list(id_columns.unpack_ids(named.executions))
+    return AuditRecord(changes=arguments(executions=executions, afresh=how.afresh, from_entry=how.from_entry))
 
 
 def _retry(retry: command_pb2.RetryNow, _store: Store) -> AuditRecord:

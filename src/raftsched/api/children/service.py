@@ -22,6 +22,7 @@ from raftsched.state.queries.children import find_signal, is_being_cancelled, li
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.journal import list_entries
+from raftsched.state.queries.replay_preview import preview_replay
 from raftsched.state.results import JournalAmended, Repeated, Signalled, Spawned, WaitChecked
 from raftsched.store import id_columns
 from raftsched.store.environment import View
@@ -105,6 +106,20 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
                 summary=page.summary,
                 index=view.state().applied_index,
             )
+
+        return await self._gate.read(read, request.read, context)
+
+    async def PreviewReplay(
+        self, request: child_pb2.PreviewReplayRequest, context: RpcContext
+    ) -> child_pb2.PreviewReplayResponse:
+        check_id(request.execution_id, "execution_id")
+        if request.from_entry:
+            await require_level(levels.REPLAYS_FROM_ENTRY, self._gate, context, "from_entry")
+
+        def read(view: View) -> child_pb2.PreviewReplayResponse:
+            preview = preview_replay(view, request.execution_id, request.from_entry)
+            preview.index = view.state().applied_index
+            return preview
 
         return await self._gate.read(read, request.read, context)
 

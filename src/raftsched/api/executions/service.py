@@ -55,6 +55,9 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2, execution_pb2_grpc
 
+# It keeps a huge value out of the log and the audit trail.
+_FROM_ENTRY_MAX_LENGTH = 1_000
+
 
 class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     """The gRPC servicer for executions."""
@@ -265,8 +268,14 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             if request.keep_progress:
                 raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
             await require_level(levels.JOURNALS, self._gate, context, "afresh")
+        if request.from_entry:
+            _check_from_entry(request)
+            await require_level(levels.REPLAYS_FROM_ENTRY, self._gate, context, "from_entry")
         replay = command_pb2.ReplayDeadLetters(
-            executions=id_columns.pack_ids(ids), keep_progress=request.keep_progress, afresh=request.afresh
+            executions=id_columns.pack_ids(ids),
+            keep_progress=request.keep_progress,
+            afresh=request.afresh,
+            from_entry=request.from_entry,
         )
         command = command_pb2.Command(replay_dead_letters=replay)
         replayed = await self._gate.submit(command, context, ops=len(ids))
@@ -288,6 +297,15 @@ def _checked_key(request: execution_pb2.RetryExecutionRequest | execution_pb2.Re
     key = key_of(request)
     check_request_id(key)
     return key
+
+
+def _check_from_entry(request: execution_pb2.ReplayDeadLettersRequest) -> None:
+    if request.afresh or request.keep_progress:
+        raise InvalidField("excludes afresh and keep_progress: a replay begins in one place", field="from_entry")
+    if len(request.execution_ids) > 1:
+        raise InvalidField("takes one execution; replay each dead letter with a call of its own", field="from_entry")
+    if len(request.from_entry) > _FROM_ENTRY_MAX_LENGTH:
+        raise InvalidField("is longer than the name of any step or signal", field="from_entry")
 
 
 def _dead_letter_ids(

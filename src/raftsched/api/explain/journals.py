@@ -1,16 +1,16 @@
 """Explains what an execution's journal shows: a warning, a signal that came too late, and what a replay would do."""
 
+from shlex import quote
+
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
-from raftsched.store import keys
+from raftsched.state.queries.replay_preview import NEW_PAYLOAD, has_new_payload, preview_plain_replay
 from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals, signal_rows
-from raftsched.store.executions.replays import keeps_payload
-from raftsched.store.executions.table import ExecutionReader
-from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT, JournalEntry
+from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_TIMED_OUT, JournalEntry, PreviewReplayResponse
 from raftsched.v1.explain_pb2 import Explanation
 
 _MISMATCH_CLASS = "raftsched.JournalMismatch"
@@ -62,33 +62,32 @@ def flow_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) 
     The rules that this describes are in state/rules/children/replaying.py.
     """
     journal, replay = journals.of_execution(ctx.view, record.id), f"dead-letter replay {record.id}"
-    if journal and (journal.length or record.children) and _has_new_payload(ctx, record, journal):
-        return (
-            "its job's payload has changed, so a replay starts afresh, and repeats all its steps and children",
-            replay,
-        )
+    if journal and has_new_payload(ctx.view, record, journal):
+        return NEW_PAYLOAD, replay
     if error_class == _MISMATCH_CLASS:
         remedy = (
             "the handler took another path than in its earlier runs; roll its code back, guard the change with "
             f"`patched`, or put what varies into a step, and then replay it. Or {_AFRESH}"
         )
         return remedy, f"execution journal {record.id}"
+    preview = preview_plain_replay(ctx.view, record, journal) if journal else PreviewReplayResponse()
+    if preview.warning:
+        return _advice_on_start(record.id, preview)
     if record.children and record.children.failed:
         return _advice_on_children(ctx, record, journal)
-    unhandled = {one.entry.outcome: one.entry for one in journals.unhandled(ctx.view, journal.id)} if journal else {}
-    if lost := unhandled.get(JOURNAL_OUTCOME_RESULT_LOST):
-        return f'the step "{lost.name}" has taken effect, so a replay skips it, and uses null as its result', replay
+    unhandled = [one.entry.outcome for one in journals.unhandled(ctx.view, journal.id)] if journal else []
     if JOURNAL_OUTCOME_TIMED_OUT in unhandled:
         return "a replay continues at the wait that timed out, with a new timeout", replay
     return None
 
 
-def _has_new_payload(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal) -> bool:
-    """Whether a replay would get another payload than the journal was made for. A trigger's payload is kept."""
-    (execution_row,) = ExecutionReader(ctx.view).get_all([keys.pack_id(record.id)])
-    if keeps_payload(level_of(ctx.view), execution_row):
-        return False
-    return journal.payload_digest != signal_rows.job_digest(ctx.view, record.row.job)
+def _advice_on_start(execution: int, preview: PreviewReplayResponse) -> tuple[str, str]:
+    if not preview.suggested_entry:
+        return f"{preview.warning}. To make that call again, {_AFRESH}", f"execution journal {execution}"
+    remedy = (
+        "To make that call again, begin the replay there; the command first lists the finished steps that it repeats"
+    )
+    return f"{preview.warning}. {remedy}", f"dead-letter replay {execution} --from {quote(preview.suggested_entry)}"
 
 
 def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:

@@ -58,6 +58,7 @@ ROUTES = (
     Route("POST", "/api/executions/{execution_id}/children:spawn", "Child.SpawnChildren"),
     Route("POST", "/api/executions/{execution_id}/children:cancel", "Child.CancelChildren"),
     Route("GET", "/api/executions/{execution_id}/journal", "Child.GetJournal"),
+    Route("GET", "/api/executions/{execution_id}/replay-preview", "Child.PreviewReplay"),
     Route("POST", "/api/executions/{execution_id}/journal:amend", "Child.AmendJournal"),
     Route("POST", "/api/executions/{execution_id}:check-wait", "Child.CheckWait"),
     Route("GET", "/api/dead-letter", "Execution.ListDeadLetters"),

@@ -7,7 +7,7 @@ changes all matches in the background. The command then reports the progress.
 import functools
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from typing import Any
 
 import click
@@ -100,15 +100,17 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
             is_listed = lists_all and mode == _BulkOptions(takes_all=True) and not is_filtered and namespace != "*"
             if is_named == (is_filtered or mode.takes_all):
                 raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
-            if is_named and mode.dry_run:
+            taken = inspect.signature(function).parameters
+            if named.get("from_entry") is not None and not is_named:
+                raise click.UsageError("--from goes with the id of one dead letter")
+            if is_named and mode.dry_run and "dry_run" not in taken:
                 raise click.UsageError("--dry-run goes with a filter or --all")
             if named.get("afresh") and named.get("keep_progress"):
                 raise click.UsageError("give either --afresh or --keep-progress")
             if not is_named:
                 refuse_doubtful_options()
             if is_named or is_listed:
-                offered = {"namespace": namespace, "request_id": mode.request_id, "wait": mode.wait}
-                taken = inspect.signature(function).parameters
+                offered = {"namespace": namespace, **asdict(mode)}
                 function(connection, **named, **{name: value for name, value in offered.items() if name in taken})
                 return
             with connection.client() as client:

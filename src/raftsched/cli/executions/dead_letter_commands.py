@@ -7,6 +7,7 @@ import click
 
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection
+from raftsched.cli.executions import replay_previews
 from raftsched.cli.jobs.waiting import finish_command
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
@@ -29,6 +30,12 @@ def dead_letter() -> None:
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @click.option("--keep-progress", is_flag=True, help="Continue from the last progress of each dead letter.")
 @click.option("--afresh", is_flag=True, help="Start with an empty journal, so that all steps and spawns happen again.")
+@click.option(
+    "--from",
+    "from_entry",
+    metavar="ENTRY",
+    help="Begin at this step, at the wait for this signal, or at a position in the journal, such as @3.",
+)
 @connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
 def replay(
     connection: Connection,
@@ -38,6 +45,9 @@ def replay(
     wait: bool,
     keep_progress: bool,
     afresh: bool,
+    from_entry: str | None,
+    dry_run: bool,
+    yes: bool,
 ) -> None:
     """Run dead letters again.
 
@@ -46,6 +56,10 @@ def replay(
 
     A handler with steps, children or waits continues its journal, and repeats only the failures that it has not
     handled. With --afresh, or after a change of the payload, it starts over, and its unfinished children are cancelled.
+
+    With --from, one dead letter's replay forgets that entry of the journal and all later ones. The command first lists
+    the finished steps among them, which can run again, and asks for confirmation. A replay from a wait also forgets the
+    signal which that wait has returned, so send it again afterwards. With ids, --dry-run only shows all this.
 
     Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
     with 1. It does the same if a dead letter's job key has had a newer job, or its parent has handled the failure.
@@ -60,17 +74,37 @@ def replay(
     \b
     Examples:
       raftsched dead-letter replay 1201 1207
+      raftsched dead-letter replay 1201 --from charge
       raftsched dead-letter replay --all
       raftsched dead-letter replay --like 1201
       raftsched dead-letter replay --handler mail.send --since 12h --yes --wait
     """
+    if from_entry is not None and (not from_entry or len(execution_ids) > 1 or afresh or keep_progress):
+        raise click.UsageError("--from takes an entry of one dead letter, and excludes --afresh and --keep-progress")
+    if dry_run and afresh:
+        raise click.UsageError("--afresh repeats every step, so --dry-run has nothing to show")
     refused: dict[int, str] = {}
     with connection.client() as client:
+        if dry_run:
+            replay_previews.print_dry_run(connection, client, execution_ids, from_entry or "")
+            return
         if not execution_ids:
             dead_letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
+            if not afresh:
+                replay_previews.warn(client, [one.id for one in dead_letters if one.journal])
             pairs, refused = _replay_each(client, dead_letters, keep_progress=keep_progress, afresh=afresh)
         else:
-            replays = client.replay(execution_ids, keep_progress=keep_progress, afresh=afresh, request_id=request_id)
+            if from_entry:
+                replay_previews.confirm(connection, client, execution_ids[0], from_entry, yes=yes)
+            elif not afresh:
+                replay_previews.warn(client, execution_ids)
+            replays = client.replay(
+                execution_ids,
+                keep_progress=keep_progress,
+                afresh=afresh,
+                from_entry=from_entry or "",
+                request_id=request_id,
+            )
             pairs = list(zip(execution_ids, replays, strict=True))
     document: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
     if refused:

@@ -11,7 +11,7 @@ from raftsched.client.messages.failure_reports import PlainFailure, ResultNotJso
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json, value_or_bytes
-from raftsched.client.types.journals import JournalEntry, journal_entry_value
+from raftsched.client.types.journals import JournalEntry, ReplayPreview, journal_entry_value
 from raftsched.client.types.values import Child
 from raftsched.v1 import child_pb2
 
@@ -58,6 +58,16 @@ class ChildCalls(ClientPart):
         request = build(child_pb2.GetJournalRequest, execution_id=execution_id, start=start, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.children.GetJournal, request, linearizable)
         return self._items(pages, lambda page: map(journal_entry_value, page.entries))
+
+    async def preview_replay(self, execution_id: int, *, from_entry: str = "") -> ReplayPreview:
+        """Says what `replay` would do with this dead letter's journal, and changes nothing.
+
+        With `from_entry`, it lists the finished steps that would run again. Without, it warns if the replay would only
+        repeat a stored error, or go on with None. Raises ExecutionNotFound, NotDeadLetter and InvalidField.
+        """
+        request = build(child_pb2.PreviewReplayRequest, execution_id=execution_id, from_entry=from_entry)
+        request.read.CopyFrom(self._read(linearizable=True))
+        return from_message(ReplayPreview, await self._call(lambda stubs: stubs.children.PreviewReplay, request))
 
     async def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to a job that runs once. Its handler gets `value` from `context.wait(signal=name)`.

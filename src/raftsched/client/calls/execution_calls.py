@@ -115,6 +115,7 @@ class ExecutionCalls(ClientPart):
         *,
         keep_progress: bool = False,
         afresh: bool = False,
+        from_entry: str = "",
         request_id: str | None = None,
     ) -> Sequence[int]:
         """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
@@ -124,6 +125,11 @@ class ExecutionCalls(ClientPart):
         A replay continues its dead letter's journal, unless the payload has changed. With `afresh`, it always starts
         with an empty journal, so all steps and spawns happen again, and the dead letter's unfinished children are
         cancelled. That excludes `keep_progress`, and needs cluster level 5.
+
+        With `from_entry`, the replay of one dead letter begins at a step or a wait. It is a step's name, the signal of
+        a wait, or a position such as "@3". The replay forgets that entry and all later ones, so finished steps may run
+        again: `preview_replay` lists them. It also forgets the signal which that wait has returned. Raises InvalidField
+        if it would forget a spawn. That excludes `keep_progress` and `afresh`, and needs cluster level 8.
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.
@@ -139,6 +145,7 @@ class ExecutionCalls(ClientPart):
                 execution_pb2.ReplayDeadLettersRequest,
                 keep_progress=keep_progress,
                 afresh=afresh,
+                from_entry=from_entry,
                 request_id=f"{key}/{first // BATCH_REPLAYS}",
             )
             with counted_from(first):

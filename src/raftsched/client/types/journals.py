@@ -53,6 +53,21 @@ class JournalEntry:
     failed_spawns: tuple[int, ...]
 
 
+@frozen(kw_only=True)
+class ReplayPreview:
+    """What the replay of a dead letter would do with its journal; see `Client.preview_replay`."""
+
+    # With `from_entry`: the names of the forgotten steps that have taken effect, in order. They can run again.
+    finished_steps: tuple[str, ...]
+    forgotten_entries: int
+    # The signal that must be sent again after the replay, or "".
+    forgotten_signal: str
+    # Why this replay may not help, for example because it would only repeat a stored error; or "".
+    warning: str
+    # With the warning of a plain replay: a `from_entry` that avoids the problem, or "".
+    suggested_entry: str
+
+
 def journal_entry_value(entry: child_pb2.JournalEntry) -> JournalEntry:
     value = value_or_bytes(entry.value, entry.encoding)
     return from_message(

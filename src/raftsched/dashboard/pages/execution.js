@@ -4,11 +4,11 @@ import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { AFRESH } from "../dialogs/bulk.js";
 import { confirmationDialog, irreversibleAction } from "../dialogs/final.js";
+import { isReplayable, replay, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
-import { navigate } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
 import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
@@ -26,7 +26,6 @@ import { loaded, loadedPage } from "../ui/loaded.js";
 import { executionLink, graphLink, jobLink, queueLink } from "../ui/names.js";
 import { badge, executionStatus, hasEnded } from "../ui/status.js";
 import { at } from "../ui/times.js";
-import { showToast } from "../ui/toast.js";
 
 /** @param {string} execution_id */
 export function executionPage(execution_id) {
@@ -105,7 +104,7 @@ function details(run, job) {
 
 /** @param {Api.Execution} run @param {Api.Job | undefined} job */
 function actions(run, job) {
-  const { execution_id, status } = run;
+  const { execution_id } = run;
   const execution_ids = [execution_id ?? ""];
   const name = `execution ${execution_id}`;
   if (!hasEnded(run)) {
@@ -121,23 +120,17 @@ function actions(run, job) {
       ),
     ];
   }
-  const isUnresolved = status === "DEAD_LETTER" && !run.replayed_as && !run.discarded;
+  const isUnresolved = isReplayable(run);
   const hasOwnPayload = job && dataOf(run, "payload")?.text !== dataOf(job, "payload")?.text;
-  /** @param {{keep_progress?: boolean, afresh?: boolean}} how */
-  async function replay(how) {
-    const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
-    showToast(`Replayed ${name}.`);
-    navigate(`runs/${new_execution_ids[0]}`);
-  }
   return [
-    isUnresolved && action("Replay", "ReplayDeadLetters", () => replay({}), { variant: "primary" }),
+    isUnresolved && replayAction(run),
     isUnresolved &&
       run.progress &&
-      action("Replay from its progress", "ReplayDeadLetters", () => replay({ keep_progress: true })),
+      action("Replay from its progress", "ReplayDeadLetters", () => replay(run, { keep_progress: true })),
     isUnresolved &&
       run.journal &&
       action("Replay afresh", "ReplayDeadLetters", () =>
-        openDialog(confirmationDialog("Replay", `${name} afresh`, AFRESH, () => replay({ afresh: true }))),
+        openDialog(confirmationDialog("Replay", `${name} afresh`, AFRESH, () => replay(run, { afresh: true }))),
       ),
     job &&
       job.status !== "CANCELLED" &&

@@ -5,6 +5,7 @@ import { read } from "../api/readings.js";
 import { openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
 import { openPauseDialog } from "../dialogs/pause.js";
+import { isReplayable, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog } from "../dialogs/trigger.js";
 import { navigate, route } from "../lib/route.js";
@@ -86,10 +87,18 @@ function actions(job) {
   const isCompleted = status === "COMPLETED";
   const isPaused = isCompleted && !!job.pause_time;
   const hasPendingRuns = isCompleted && (isPaused || hasQueuedRun(job) || hasRunningBackfill(job));
+  // "Run now" would start a dead one-off from the beginning, and repeat its finished steps. The button waits for the
+  // newest execution, so that it cannot be pressed before that is known.
+  const execution_id = job.type !== "recurring" && job.last_execution_id;
+  const last = execution_id ? read("GET /api/executions/{execution_id}", { execution_id }) : undefined;
+  const dead = last?.data && isReplayable(last.data) ? last.data : undefined;
+  const mayBeDead = !!dead || (!!last && !last.data && !last.problem);
   return [
+    dead && status !== "CANCELLED" && replayAction(dead),
     retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
     unfinished.length === 1 && signalAction(unfinished[0]),
     status !== "CANCELLED" &&
+      !mayBeDead &&
       !job.parent &&
       !job.key &&
       action("Run now", "TriggerJob", () => openTriggerDialog(job), {

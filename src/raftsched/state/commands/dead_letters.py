@@ -48,6 +48,8 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         _check(context, position, execution_key, found, job_rows)
     _check_copies(context, found.values())
     outdated = _outdated_replays(context, asked, found)
+    if command.from_entry and not any(found[asked[0]][rows.EXECUTION_REPLAYED_AS]):
+        replaying.forget_from(context, keys.unpack_id(asked[0]), found[asked[0]], command.from_entry)
     replays: dict[bytes, int] = {}
     for execution_key in _in_running_order(context, asked, found, job_rows):
         old = rows.ExecutionRow.unpack(found[execution_key])

@@ -182,6 +182,8 @@ def _decode(level: int, data: bytes) -> Command:
         del command.check_wait.other_signals[:]
     if level < levels.JOURNALS and command.replay_dead_letters.afresh:
         command.replay_dead_letters.afresh = False
+    if level < levels.REPLAYS_FROM_ENTRY and command.replay_dead_letters.from_entry:
+        command.replay_dead_letters.from_entry = ""
     for claim in (command.claim_key, *command.change_keys.claims) if level < levels.START_RECORDS else ():
         if claim.records_start:
             claim.records_start = False

@@ -121,8 +121,7 @@ def unhandled(reader: Reads, journal: int, token: int | None = None) -> list[Sto
 
 def append(writer: Writer, journal: StoredJournal, identity: bytes, stored: StoredJournalEntry) -> None:
     stored.entry.position = journal.length
-    index_key = key_of(JOURNAL, journal.id) + INDEX + identity
-    writer.put(writer.tables.families, index_key, keys.pack_small_id(journal.length))
+    index(writer, journal.id, identity, journal.length)
     journal.length += 1
     put(writer, journal)
     _put_entry(writer, journal.id, stored)
@@ -131,6 +130,17 @@ def append(writer: Writer, journal: StoredJournal, identity: bytes, stored: Stor
 def replace(writer: Writer, journal: int, stored: StoredJournalEntry) -> None:
     writer.delete(writer.tables.families, _unhandled_key(journal, get(writer, journal, stored.entry.position)))
     _put_entry(writer, journal, stored)
+
+
+def remove(writer: Writer, journal: int, identity: bytes, stored: StoredJournalEntry) -> None:
+    """Deletes an entry with its row in the index. The caller shortens the journal."""
+    index_key = key_of(JOURNAL, journal) + INDEX + identity
+    for key in (_entry_key(journal, stored.entry.position), _unhandled_key(journal, stored), index_key):
+        writer.delete(writer.tables.families, key)
+
+
+def index(writer: Writer, journal: int, identity: bytes, position: int) -> None:
+    writer.put(writer.tables.families, key_of(JOURNAL, journal) + INDEX + identity, keys.pack_small_id(position))
 
 
 def _put_entry(writer: Writer, journal: int, stored: StoredJournalEntry) -> None:

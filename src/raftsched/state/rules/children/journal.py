@@ -13,7 +13,7 @@ Invariants:
 * A failure is handled before the call after it can take effect. So if a fallback may have run, the step or the child
   that it replaces does not run again, unless the worker reopens the failure (AmendJournal), or a user replays the
   child of a parent that allows it (store/executions/trees.py).
-* Entries are only appended, and a DONE step never changes.
+* Entries are only appended, and a DONE step never changes. Only a user's replay from an entry forgets any.
 * Applying a command twice is like applying it once, also after later commands of its run.
 * A replay takes the journal over together with the family, or else neither (replaying.py).
 

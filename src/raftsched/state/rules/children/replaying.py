@@ -2,6 +2,9 @@
 
 A replay either *continues* or starts *afresh*. One that continues takes the journal and the family over, and reopens
 the failures that the handler has not gone past. One that starts afresh gets only the signals.
+
+From level 8 on, a replay that continues can first forget the end of the journal, and so begin at a step or a wait.
+store/executions/journal_cuts.py finds that end.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
@@ -11,11 +14,12 @@ from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
 from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, journals, signal_rows, trees
+from raftsched.store.executions import families, family_walks, journal_cuts, journals, signal_rows, trees
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
-from raftsched.store.executions.replays import is_finished
+from raftsched.store.executions.replays import is_finished, keeps_payload
 from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_STEP,
     JOURNAL_OUTCOME_DONE,
     JOURNAL_OUTCOME_PENDING,
     JOURNAL_OUTCOME_RESULT_LOST,
@@ -38,6 +42,51 @@ def on_replayed(context: ApplyContext, execution: int, execution_row: bytes, rep
             _continue_journal(context, journal, replay)
     if family := families.of_execution(writer, execution):
         (_leave_family if afresh else _continue_family)(context, family, replay)
+
+
+def forget_from(context: ApplyContext, execution: int, execution_row: bytes, from_entry: str) -> None:
+    """Forgets a dead letter's journal from this entry on, just before its replay.
+
+    Raises InvalidField, and has then written nothing.
+    """
+    writer = context.writer
+    if keeps_payload(context.level, execution_row):
+        digest = journals.payload_digest(writer, execution, execution_row)
+    else:
+        digest = signal_rows.job_digest(writer, rows.number_at(execution_row, rows.EXECUTION_JOB))
+    journal = journals.of_execution(writer, execution)
+    cut = journal_cuts.find(writer, journal, from_entry, digest)
+    assert journal is not None, "a dead letter without a journal has no cut"
+    identities = [journal_cuts.identity_of(stored.entry) for stored in cut.forgotten]
+    for identity, stored in zip(identities, cut.forgotten, strict=True):
+        journals.remove(writer, journal.id, identity, stored)
+    for name, position in cut.kept_calls.items():
+        journals.index(writer, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name), position)
+    for spawned in cut.spawns:
+        journals.replace(writer, journal.id, spawned)
+    journal.length = cut.forgotten[0].entry.position
+    journals.put(writer, journal)
+    if family := families.of_execution(writer, execution):
+        # A wait that is made anew gets a new deadline.
+        if (current := families.wait_of(writer, family)) and current.identity in identities:
+            writer.delete(context.tables.families, families.wait_key(family))
+        _forget_signals(context, family, cut)
+
+
+def _forget_signals(context: ApplyContext, family: Family, cut: journal_cuts.Cut) -> None:
+    """Deletes the signal of the wait at which the replay begins. The later waits will get theirs again."""
+    writer, table = context.writer, context.tables.families
+    for stored in cut.forgotten:
+        if stored.entry.signal:
+            writer.delete(table, signal_rows.received_key(family, stored.entry.signal))
+    if cut.signal is None:
+        return
+    value, receiver = signal_rows.value_at(writer, cut.signal.key), signal_rows.receiver_at(writer, cut.signal.key)
+    # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
+    for key in (cut.signal.key, signal_rows.signal_key(family.job, 0, cut.signal.name)):
+        if (signal_rows.value_at(writer, key), signal_rows.receiver_at(writer, key)) == (value, receiver):
+            for suffix in (b"", signal_rows.ARRIVAL, signal_rows.RECEIVER):
+                writer.delete(table, key + suffix)
 
 
 def before_payload_change(context: ApplyContext, job_row: bytes) -> None:

@@ -100,6 +100,9 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
     name, execution_row = found
     run = Run(context, execution, command.token, execution_row)
     if (stored := run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))) is None:
+        if run.journal.is_replayed and context.level >= levels.REPLAYS_FROM_ENTRY:
+            # The replay has forgotten the step.
+            raise KeyNotOwned(key=command.key)
         return False
     if stored.token != command.token:
         raise KeyNotOwned(key=command.key)

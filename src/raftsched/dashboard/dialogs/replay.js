@@ -1,0 +1,101 @@
+// Replays one dead letter. If it has a journal, a dialog first shows what the replay would do, and where it can begin.
+
+import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { count, sentence } from "../lib/format.js";
+import { redraw } from "../lib/redraw.js";
+import { navigate } from "../lib/route.js";
+import { action } from "../ui/action.js";
+import { visible } from "../ui/data.js";
+import { openDialog } from "../ui/dialog.js";
+import { field } from "../ui/fields.js";
+import { notice } from "../ui/layout.js";
+import { showToast } from "../ui/toast.js";
+
+const ENTRIES_OFFERED = 100;
+const CONTINUES = "The replay continues the journal. It repeats no finished step, and no failure that was handled.";
+
+/** @param {Api.Execution} run */
+export const isReplayable = ({ status, replayed_as, discarded }) =>
+  status === "DEAD_LETTER" && !replayed_as && !discarded;
+
+/** @param {Api.Execution} run @param {{keep_progress?: boolean, afresh?: boolean, from_entry?: string}} how */
+export async function replay({ execution_id }, how) {
+  const execution_ids = [execution_id ?? ""];
+  const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
+  showToast(`Replayed execution ${execution_id}.`);
+  navigate(`runs/${new_execution_ids[0]}`);
+}
+
+/** @param {Api.Execution} run */
+export const replayAction = (run) =>
+  action("Replay", "ReplayDeadLetters", () => (run.journal?.entries ? openReplayDialog(run) : replay(run, {})), {
+    variant: "primary",
+  });
+
+/** @param {Api.Execution} run */
+function openReplayDialog(run) {
+  const { execution_id } = run;
+  const form = { from_entry: "" };
+  const chosen = () => form.from_entry || undefined;
+  /** @param {string} [from_entry] */
+  const preview = (from_entry) => read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry });
+  /** @param {string} name */
+  function choose(name) {
+    form.from_entry = name;
+    redraw();
+  }
+  function body() {
+    const { data, problem } = preview(chosen());
+    const suggested = preview().data?.suggested_entry;
+    return [
+      field("Begin at", form, "from_entry", { choices: starts(run, suggested) }),
+      data?.warning && notice("warn", visible(sentence(data.warning))),
+      chosen() ? data && consequences(data) : !data?.warning && h("p", {}, CONTINUES),
+      chosen() && problem && notice("bad", sentence(problem.message)),
+      !chosen() &&
+        suggested &&
+        h("p", {}, h("button", { type: "button", onclick: () => choose(suggested) }, `Begin at ${visible(suggested)}`)),
+    ];
+  }
+  // Nothing is replayed before its preview is shown. A node of an earlier release has none, but replays plainly.
+  function ready() {
+    const { data, problem } = preview(chosen());
+    return !!data || (!chosen() && !!problem);
+  }
+  const submit = () => replay(run, { from_entry: chosen() });
+  openDialog({ title: `Replay execution ${execution_id}?`, verb: "Replay", body, ready, submit });
+}
+
+/**
+ * Returns the labels of the newest steps and waits, by their `from_entry`.
+ * @param {Api.Execution} run @param {string | undefined} suggested
+ */
+function starts({ execution_id, journal }, suggested) {
+  const start = Math.max(0, (journal?.entries ?? 0) - ENTRIES_OFFERED);
+  const request = { execution_id, start, limit: ENTRIES_OFFERED };
+  const entries = read("GET /api/executions/{execution_id}/journal", request).data?.items ?? [];
+  /** @type {Record<string, string>} */
+  const choices = { "": "Where it failed" };
+  for (const { type, name, signals, position, repeat } of entries) {
+    const isSleep = signals[0]?.startsWith("raftsched.sleep");
+    const label = type === "STEP" ? `Step ${name}` : `Wait for ${signals.join(" or ") || "children"}`;
+    if ((type === "STEP" && !repeat) || (type === "WAIT" && !isSleep)) {
+      choices[`@${position}`] = `${position}. ${visible(label)}`;
+    }
+  }
+  if (suggested) choices[suggested] ??= `${visible(suggested)} (suggested)`;
+  return choices;
+}
+
+/** @param {Api.PreviewReplayResponse} preview */
+function consequences({ finished_steps: steps, forgotten_entries: entries, forgotten_signal: signal }) {
+  const list = steps.map((name) => h("li", {}, visible(name)));
+  return [
+    h("p", {}, steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again."),
+    steps.length > 0 && h("ul", { "aria-label": "Finished steps that can run again" }, list),
+    signal && h("p", {}, `The signal “${visible(signal)}” is forgotten. Send it again after the replay.`),
+    h("p", {}, `The journal loses ${entries === 1 ? "1 entry" : `${count(entries)} entries`}. This cannot be undone.`),
+  ];
+}

@@ -1,0 +1,90 @@
+"""A replay from a step or a wait, and the warnings that lead to it, through real handlers."""
+
+import pytest
+
+from raftsched.client import InvalidField, SignalConflict
+from raftsched.testing import LocalCluster
+from tests.unit.cli import flows
+from tests.unit.cli.flows import cli, effects, repeated_by_replay, run, why
+
+cluster = flows.cluster
+
+
+def test_a_stored_error_is_named_and_the_finished_steps_are_listed_first(cluster: LocalCluster) -> None:
+    run(cluster, "step charge, compensate")
+    advice = why("FAILED")
+    assert 'only repeat the stored error of the step "fail"' in advice
+    assert advice.endswith("dead-letter replay 1 --from fail")
+    assert "--from fail" in cli.text("dead-letter", "replay", "1", "--dry-run")
+    assert "stored error" in cli.run("dead-letter", "replay", "1").stderr
+    cluster.run_until_idle()
+
+    options = ("dead-letter", "replay", "2", "--from", "fail")
+    assert cli.document(*options, "--dry-run")["previews"][0]["finished_steps"] == ["undo"]
+    unconfirmed = cli.run(*options)
+    assert "  undo\n" in unconfirmed.stderr
+    assert not cluster.client.get_execution(2).replayed_as
+    assert repeated_by_replay(cluster, *options[2:], "--yes") == ["fail", "undo"]
+    assert repeated_by_replay(cluster, *options[2:]) == []
+    assert "from_entry" in cli.text("audit")
+
+
+def test_an_error_after_a_handled_one_gets_no_warning(cluster: LocalCluster) -> None:
+    run(cluster, "step fail, step invoice, raise")
+    assert not cluster.client.preview_replay(1).warning
+
+
+def test_only_the_signal_of_the_named_wait_can_be_sent_again(cluster: LocalCluster) -> None:
+    run(cluster, "step draft, await first, await second, await third, raise")
+    for name in ("first", "second", "third"):
+        cluster.client.signal(1, name, "bad")
+    cluster.run_until_idle()
+    assert why("FAILED").endswith("--from third")
+    assert 'the signal "second"' in cli.run("dead-letter", "replay", "1", "--from", "second").stderr
+    cluster.run_until_idle()
+    why("WAITS_FOR_SIGNAL", "second")
+    for name in ("first", "third"):
+        with pytest.raises(SignalConflict):
+            cluster.client.signal(1, name, "good")
+    cluster.client.signal(1, "second", "good")
+    cluster.run_until_idle()
+    assert [entry.value for entry in cluster.client.journal(2)] == ["draft", "bad", "good", "bad"]
+    assert effects == ["draft"]
+
+
+def test_a_replay_from_a_wait_for_children_replays_the_handled_ones(cluster: LocalCluster) -> None:
+    run(cluster, "spawn a fail, catch, step b, raise")
+    assert repeated_by_replay(cluster, "1", "--from", "@1", "--yes") == ["b", "fail"]
+
+
+@pytest.mark.parametrize(
+    ("actions", "from_entry", "problem"),
+    [
+        ("step a, spawn b, join, raise", "a", "would forget the spawn in entry 1"),
+        ("spawn wait, step a, cancel, raise", "a", "would forget the cancel"),
+        ("step a, raise", "b", "is not in the journal"),
+        ("step a, raise", "@1", "is not in the journal"),
+        ("raise", "a", "has no steps or waits"),
+    ],
+)
+def test_a_refused_replay_changes_nothing(cluster: LocalCluster, actions: str, from_entry: str, problem: str) -> None:
+    run(cluster, actions)
+    before = list(cluster.client.journal(1))
+    with pytest.raises(InvalidField, match=problem):
+        cluster.client.preview_replay(1, from_entry=from_entry)
+    with pytest.raises(InvalidField, match=problem):
+        cluster.client.replay([1], from_entry=from_entry)
+    assert list(cluster.client.journal(1)) == before
+    assert not cluster.client.get_execution(1).replayed_as
+
+
+def test_a_replay_from_an_entry_takes_one_dead_letter_with_its_payload(cluster: LocalCluster) -> None:
+    run(cluster, "step a, raise")
+    for selection in ("--all", "1 2", "1 --afresh", "--handler strict"):
+        assert "--from" in cli.run("dead-letter", "replay", *selection.split(), "--from", "a").stderr
+    for ids, afresh in (([1, 1], False), ([1], True)):
+        with pytest.raises(InvalidField, match="from_entry"):
+            cluster.client.replay(ids, afresh=afresh, from_entry="a")
+    cli.text("job", "update", "1", "--payload", '{"actions": ["step a"]}')
+    with pytest.raises(InvalidField, match="payload has changed"):
+        cluster.client.replay([1], from_entry="a")
