@@ -87,7 +87,7 @@ class Journals(Deployments):
         is_divided = any(entry in entries[:start] for spawn in handled for entry in spawn.seen_failing_by)
         return None if is_divided else start
 
-    def _forget(self, execution: Execution, start: int) -> None:
+    def _forget_from(self, execution: Execution, start: int) -> None:
         """Forgets the journal from this position on, and the signal which the wait at that position has returned."""
         family, shared = execution.family, execution.job.shared_signals
         first, *_ = forgotten = [family.journal.pop(call) for call in [*family.journal][start:]]

@@ -178,7 +178,7 @@ class Trees(Journals):
             return True
         fresh.family = family
         if start is not None:
-            self._forget(execution, start)
+            self._forget_from(execution, start)
         self._reopen(family)
         for child in family.children:
             child.parent = fresh

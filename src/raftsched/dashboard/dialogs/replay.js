@@ -40,7 +40,8 @@ function openReplayDialog(run) {
   const form = { from_entry: "" };
   const chosen = () => form.from_entry || undefined;
   /** @param {string} [from_entry] */
-  const preview = (from_entry) => read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry });
+  const preview = (from_entry) =>
+    read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry });
   /** @param {string} name */
   function choose(name) {
     form.from_entry = name;
@@ -93,7 +94,11 @@ function starts({ execution_id, journal }, suggested) {
 function consequences({ finished_steps: steps, forgotten_entries: entries, forgotten_signal: signal }) {
   const list = steps.map((name) => h("li", {}, visible(name)));
   return [
-    h("p", {}, steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again."),
+    h(
+      "p",
+      {},
+      steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again.",
+    ),
     steps.length > 0 && h("ul", { "aria-label": "Finished steps that can run again" }, list),
     signal && h("p", {}, `The signal “${visible(signal)}” is forgotten. Send it again after the replay.`),
     h("p", {}, `The journal loses ${entries === 1 ? "1 entry" : `${count(entries)} entries`}. This cannot be undone.`),
