@@ -16,12 +16,18 @@ SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"
 
 
 def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
-    unseen = {"interrupted uploads", "SUSPEND", "DONE", "reads of handled failures", "replays from a step"}
+    unseen = {"interrupted uploads", "SUSPEND", "DONE", "reads of handled failures"}
     for seed in range(1, 60, 8):
         summary = simulate(seed, settings=SETTINGS).summary
         if not (unseen := {event for event in unseen if event not in summary}):
             break
     assert not unseen
+
+
+def test_a_parent_is_replayed_from_a_step_while_nodes_and_workers_crash() -> None:
+    settings = replace(SETTINGS, fault_s=12.0, clients=3, workers=1)
+    summaries = (simulate(seed, settings=settings).summary for seed in range(1, 200, 8))
+    assert any("'replays from a step'" in summary for summary in summaries)
 
 
 @pytest.mark.soak

@@ -131,7 +131,8 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     # Workers may obey broadcasts, so a role that cannot create jobs cannot publish either.
     "Broadcast": {_ANYONE: "ReceiveBroadcasts", _EDIT: "PublishBroadcasts"},
     "Child": {
-        _ANYONE: "ListChildren GetJournal PreviewReplay",
+        _ANYONE: "ListChildren GetJournal",
+        _VIEW: "PreviewReplay",
         _START: "SignalJob",
         Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren AmendJournal",
     },

@@ -43,7 +43,7 @@ LEAST_ROLES = (
 )
 OF_WORKERS = (
     r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules|ReceiveBroadcasts"
-    r"|GetKeys|ListSetMembers|CheckSchedules|PreviewReplay"
+    r"|GetKeys|ListSetMembers|CheckSchedules"
 )
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Circuit|Channel|Deliveries|Verification|Node|Leadership).*"

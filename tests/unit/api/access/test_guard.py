@@ -150,7 +150,6 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "Complete",
         "Connect",
         "GetJournal",
-        "PreviewReplay",
         "GetKeys",
         "GetResult",
         "ListChildren",
