@@ -82,6 +82,12 @@ def refund(context: Context) -> None:
         raise PermanentError("the amount is no number")
 
 
+@app.handler("orders.remind", strict=True)
+def remind(context: Context) -> None:
+    context.sleep(0)
+    context.with_retry(RetryPolicy(initial_backoff=3600)).step("parse", int, "x")
+
+
 @app.handler("orders.checkout", strict=True)
 def checkout(context: Context) -> None:
     """Handles the failures of a step and of a child, and waits for two signals. The signal "cancelled" fails it."""

@@ -44,6 +44,19 @@ def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, na
     shop.run_of(job, "SUCCEEDED")
 
 
+def test_a_sleep_is_shown_with_its_end_and_offers_no_signal(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, "orders.remind")
+    run = shop.run_of(job, "SNOOZED")
+    for view in (f"jobs?q={name}", f"runs/{run}"):
+        visitor.open(shop.url, view)
+        visitor.sees("Sleeping")
+    visitor.sees("0. Sleep", "Sleep before retrying parse", "Ends on", within=visitor.card("Journal"))
+    visitor.sees("Sleeps until", within=visitor.card("Details"))
+    expect(visitor.main).not_to_contain_text(re.compile(r"(Send|Awaits|the) signal|raftsched\.sleep|imes out"))
+    visitor.leave()
+    shop.call("POST", f"jobs/{job}:delete")
+
+
 def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, "orders.checkout", payload={"items": 36})
     run = shop.run_of(job, "SNOOZED")

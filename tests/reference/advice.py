@@ -42,7 +42,7 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "CANCELLED": lambda one: one.state == "CANCELLED",
     "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
     "BACKOFF": lambda one: one.state == "WAITING" and one.failures > 0 and not one.is_released,
-    "SNOOZED": lambda one: one.state == "WAITING" and one.is_released,
+    "SNOOZED": lambda one: (one.state == "WAITING" and one.is_released) or _sleeps(one),
     "OVERLAP": lambda one: one.is_deferred,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",
     "LIMIT_FULL": lambda one: one.state == "WAITING" and bool(one.spec.tenant),
@@ -54,9 +54,13 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "SIGNAL_TOO_LATE": lambda one: (
         bool(one.visible_signals) and any(it.outcome == "TIMED_OUT" for it in one.family.journal.values())
     ),
-    "WAITS_FOR_SIGNAL": lambda one: one.state == "SUSPENDED" and bool(one.family.wait.signal),
+    "WAITS_FOR_SIGNAL": lambda one: one.state == "SUSPENDED" and bool(one.family.wait.signal) and not _sleeps(one),
 }
 _OF_CIRCUIT = {"CIRCUIT_OPEN": outages.has_open_breaker, "HANDLER_PACED": outages.is_paced}
+
+
+def _sleeps(execution: Execution) -> bool:
+    return execution.state == "SUSPENDED" and execution.family.wait.is_sleep
 
 
 def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:

@@ -43,6 +43,10 @@ class Backfill:
     state: str = "RUNNING"
 
 
+# The signal that a sleep waits for. Nobody can send it.
+SLEEP = "raftsched.sleep"
+
+
 class Wait(NamedTuple):
     """The fields of CheckWaitRequest that describe a wait."""
 
@@ -56,6 +60,10 @@ class Wait(NamedTuple):
     @property
     def signals(self) -> tuple[str, ...]:
         return (self.signal, *self.other_signals) if self.signal else ()
+
+    @property
+    def is_sleep(self) -> bool:
+        return self.signal == SLEEP
 
     @property
     def identity(self) -> "Identity":

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from raftsched.client import JobSpec, Parent, Waiting
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import child_pb2, dedup_pb2
-from tests.reference.jobs import ENDS, SUSPENDED, Entry, Execution, Identity, Upload, Wait
+from tests.reference.jobs import ENDS, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
 from tests.reference.specs import Specs, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
@@ -86,8 +86,11 @@ def wait(world: World, step: Step, parent: Execution) -> None:
     else:
         through = rng.randint(0, len(family.spawns))
         drawn = Wait(rng.randrange(through or 1), through, fail_fast=rng.random() < 0.4)
+    timeout_ms = rng.choice((None, None, None, 0, 30_000, 100_000))
+    if drawn.signals == ("sent",) and timeout_ms is not None and parent.strict is not None:
+        drawn = drawn._replace(signal=SLEEP)
     identity = family.resolved(drawn).identity
-    timeout_ms = family.timeouts_ms.setdefault(identity, rng.choice((None, None, None, 0, 30_000, 100_000)))
+    timeout_ms = family.timeouts_ms.setdefault(identity, timeout_ms)
     timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
     request = child_pb2.CheckWaitRequest(
         **_lease(world, parent), **drawn._asdict(), timeout=timeout, strict=parent.strict
@@ -218,6 +221,8 @@ def send_signal(world: World, step: Step) -> None:
     known = job.unfinished or [one for one in job.executions[-1:] if not one.is_removed]
     execution = rng.choice(known) if known and rng.random() < (0.9 if job.recurs else 0.3) else None
     name, value = rng.choice(_SIGNALS), rng.choice((b"password-1", b"password-2"))
+    if name == "sent" and execution and execution.family.wait and execution.family.wait.is_sleep:
+        name = SLEEP
     step.text, step.rule = f"signal {name} = {value} to {f'{execution.id} of ' if execution else ''}{job}", RULE
     is_new = world.model.signal(job, execution, name, value)
     response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)

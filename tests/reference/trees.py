@@ -5,7 +5,7 @@ Unlike the cluster, the model keeps no counts. It derives every wait from the st
 
 from dataclasses import replace
 
-from tests.reference.jobs import ENDS, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
+from tests.reference.jobs import ENDS, SLEEP, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
 from tests.reference.journals import Journals
 
 
@@ -57,7 +57,7 @@ class Trees(Journals):
         if self._is_over(parent, wait):
             self._end_wait(parent, wait, entry)
         elif self._is_overdue(entry):
-            entry.outcome = "TIMED_OUT"
+            entry.outcome = "DONE" if wait.is_sleep else "TIMED_OUT"
         else:
             entry.outcome, family.wait, parent.must_suspend = "PENDING", wait, True
         return entry
@@ -110,6 +110,8 @@ class Trees(Journals):
 
     def signal(self, job: Job, execution: Execution | None, name: str, value: bytes) -> bool | None:
         """Returns whether the signal is new, or None if it must be refused."""
+        if name == SLEEP:
+            return None
         if execution is None:
             runs = [one for one in job.unfinished if not one.is_triggered] or job.unfinished
             if job.recurs or len({one.payload for one in runs}) > 1:

@@ -2175,7 +2175,7 @@ type Run struct {
 	// occurrences. `scheduled_for` is the time of the last skipped occurrence.
 	SkipReason string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
 	SkipCount  uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
-	// "children" or "signal" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.
+	// "children", "signal" or "sleep" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.
 	WaitsFor      string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -11,7 +11,7 @@ import re
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.model import limits
+from raftsched.model import limits, sleeps
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.v1 import alert_pb2, event_pb2, worker_pb2
 
@@ -37,6 +37,15 @@ _TIMESTAMP_MAX_S = 253_402_300_799
 _DURATION_MAX_S = 315_576_000_000
 _NANOS_PER_MS = 1_000_000
 _NANOS_MAX = 999_999_999
+
+
+def check_signal_name(name: str) -> None:
+    """Checks the name of a signal that is being sent."""
+    if not name:
+        raise InvalidField(f"empty; 1–{limits.SIGNAL_NAME_MAX_LENGTH} characters are allowed", field="signal")
+    check_text(name, limits.SIGNAL_NAME_MAX_LENGTH, "signal")
+    if sleeps.is_reserved(name):
+        raise InvalidField(f"{sleeps.SIGNAL} is reserved for sleeps, which end only with their time", field="signal")
 
 
 def check_namespace(namespace: str, field: str = "namespace") -> None:

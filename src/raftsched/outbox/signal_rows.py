@@ -16,7 +16,7 @@ from raftsched.client.internal.stored_jobs import stored_message
 from raftsched.client.tasks.signals import OutgoingSignal, Signal
 from raftsched.inputs import validate
 from raftsched.model import errors as node_errors
-from raftsched.model.limits import SIGNAL_MAX_BYTES, SIGNAL_NAME_MAX_LENGTH
+from raftsched.model.limits import SIGNAL_MAX_BYTES
 from raftsched.outbox.table import Claimed, now_ms, row_request_id
 from raftsched.v1 import child_pb2, job_pb2
 
@@ -29,12 +29,10 @@ _HEAD = struct.Struct(">cI")
 
 def check_signal(outgoing: OutgoingSignal) -> None:
     """Raises InvalidField for a name or value that the cluster would refuse after the commit."""
-    if not outgoing.request.signal:
-        raise InvalidField("must not be empty", field="signal")
     if (size := len(outgoing.request.value)) > SIGNAL_MAX_BYTES:
         raise InvalidField(f"has {size:,} bytes; at most {SIGNAL_MAX_BYTES:,} are allowed", field="value")
     try:
-        validate.check_text(outgoing.request.signal, SIGNAL_NAME_MAX_LENGTH, "signal")
+        validate.check_signal_name(outgoing.request.signal)
     except node_errors.InvalidField as error:
         raise InvalidField(error.message, field=error.field) from None
 

@@ -155,7 +155,7 @@ COMMENTS = {
     'raftsched.v1.Run.attempt': 'The number of attempts that have begun.',
     'raftsched.v1.Run.error': 'A one-line summary of the newest error, up to 200 characters.',
     'raftsched.v1.Run.skip_reason': 'Only for SKIPPED: a SkipReason in lower case without its prefix, such as "overlap", and the number of skipped occurrences. `scheduled_for` is the time of the last skipped occurrence.',
-    'raftsched.v1.Run.waits_for': '"children" or "signal" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.',
+    'raftsched.v1.Run.waits_for': '"children", "signal" or "sleep" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.',
     'raftsched.v1.RunOutcome': 'The state of a run: a value of ExecutionState, or SKIPPED.',
     'raftsched.v1.CreateJobRequest.request_id': 'An idempotency key of 1–200 characters. Repeating the key with the same job returns the same response. Using it with a different job fails with ALREADY_EXISTS. When unset, the server generates a key, so a retry creates a new job. A repeat counts as the same job if it has the same relative times, or the absolute times and defaults that the first response showed.',
     'raftsched.v1.CreateJobResponse.existed': 'True when request_id had been used for this same job before.',

@@ -15,6 +15,7 @@ from unittest import mock
 
 from google.protobuf.message import Message
 
+from raftsched.model import sleeps
 from raftsched.model.errors import (
     ExecutionNotFound,
     InvalidField,
@@ -116,7 +117,10 @@ class TreeWorker(SimWorker):
             if kind in ("cancel", "none") or (kind == "signal" and has_signal):
                 continue
             wait = child_pb2.CheckWaitRequest(**lease, timeout=script.choice((None, None, timedelta(seconds=2))))
-            if kind == "signal":
+            if kind == "all" and leased.has_journal and leased.job_id % 3 == 0:
+                # The job sleeps while its children run. Every later run must find that sleep over.
+                wait.signal, wait.repeat, wait.timeout.seconds = sleeps.SIGNAL, spawn, 1
+            elif kind == "signal":
                 # The signal may never be sent.
                 wait.signal, wait.repeat, wait.timeout.seconds = SIGNAL, spawn, 10
             else:
@@ -128,9 +132,12 @@ class TreeWorker(SimWorker):
             if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
                 self._watch.waits[leased.execution, leased.token] = wait
                 return "suspends"
-            if wait.signal and response.outcome == child_pb2.WAIT_OUTCOME_DONE and int(response.value) != leased.job_id:
-                raise Violation(f"job {leased.job_id} got the signal of job {response.value}")
-            has_signal |= bool(wait.signal) and response.outcome == child_pb2.WAIT_OUTCOME_DONE
+            if wait.signal == sleeps.SIGNAL:
+                self._watch.journals.check_sleep(leased.job_id, response)
+            elif wait.signal and response.outcome == child_pb2.WAIT_OUTCOME_DONE:
+                if int(response.value) != leased.job_id:
+                    raise Violation(f"job {leased.job_id} got the signal of job {response.value}")
+                has_signal = True
             outcomes.append(response.entry)
         return "returns"
 

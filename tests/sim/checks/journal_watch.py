@@ -58,6 +58,14 @@ class JournalWatch:
         if first.outcome != _outcome_of(entry):
             raise Violation(f"a settled outcome has changed: job {job} had {first.outcome}, and now has {entry}")
 
+    def check_sleep(self, job: int, response: child_pb2.CheckWaitResponse) -> None:
+        """Checks a sleep that is over. From level 8 on it is DONE, and so final at once."""
+        entry = response.entry
+        if entry.end_time.ToMilliseconds() < entry.deadline.ToMilliseconds():
+            raise Violation(f"a sleep of job {job} has ended early: {entry}")
+        if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+            self.settle(job, entry, response.index)
+
     def check_read(self, job: int, response: child_pb2.GetJournalResponse) -> None:
         if len({*map(identity_of, response.entries)}) < len(response.entries):
             raise Violation(f"the journal of job {job} has a call twice: {response}")

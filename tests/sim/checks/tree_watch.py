@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from raftsched.model import sleeps
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import TOKEN_POSITION_BITS, Machine
 from raftsched.store import keys, rows
@@ -121,6 +122,6 @@ class TreeWatch:
             # The handler has returned.
             return OVER.issuperset(children.values())
         if wait.signal:
-            return row.job in self.signalled
+            return wait.signal != sleeps.SIGNAL and row.job in self.signalled
         states = {state for child, state in children.items() if self._origins[child].spawn == wait.through_spawn}
         return states <= OVER or (wait.fail_fast and bool(states & OVER - {ExecutionState.SUCCEEDED}))

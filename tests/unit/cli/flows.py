@@ -6,7 +6,16 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import ChildFailed, PermanentError, Snooze, SyncClient, WaitTimeout, Worker, current_context
+from raftsched.client import (
+    ChildFailed,
+    PermanentError,
+    RetryPolicy,
+    Snooze,
+    SyncClient,
+    WaitTimeout,
+    Worker,
+    current_context,
+)
 from raftsched.testing import LocalCluster
 from tests.unit.api.explain.support import checked
 from tests.unit.cli.conftest import CommandLine
@@ -51,6 +60,10 @@ def act(actions: list[str]) -> None:
                     context.wait(signal="paid", timeout=0)
             case ["await", *names]:
                 context.wait_any(*names, timeout=60)
+            case ["sleep"]:
+                context.sleep(60)
+            case ["retry"]:
+                context.with_retry(RetryPolicy(initial_backoff=60)).step("parse", int, "x")
             case ["lose"]:
                 context.step("large", lambda: "x" * (1 << 20))
             case ["leave"] if effects:

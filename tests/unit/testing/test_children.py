@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import (
+    LONG_RETRY,
     App,
     ChildCounts,
     Context,
@@ -16,6 +17,7 @@ from raftsched.client import (
     JobSpec,
     JobState,
     PermanentError,
+    RetryPolicy,
     SignalConflict,
     Waiting,
     WaitTimeout,
@@ -61,7 +63,7 @@ def inverses(*numbers: int) -> list[JobSpec]:
 @pytest.mark.suite("long")
 def test_the_tasks_of_the_manual_work(cluster: LocalCluster) -> None:
     app = App()
-    names: dict[str, Any] = {**globals(), "app": app}
+    names: dict[str, Any] = {**globals(), "app": app, "LONG_RETRY": LONG_RETRY, "RetryPolicy": RetryPolicy}
     for block in code_blocks(ROOT / "docs" / "children.md", "python"):
         if "@app.task" in block:
             exec(block, names)
@@ -81,6 +83,10 @@ def test_the_tasks_of_the_manual_work(cluster: LocalCluster) -> None:
     cluster.client.signal(paid.job_id, "paid", {"method": "card"})
     cluster.advance(timedelta(days=1))
     assert (tree.result(), paid.result(), overdue.result()) == (7, "invoice-1 was paid by card", "invoice-2 is overdue")
+
+    onboarding, answer = names["onboard"].send(1), names["answer"].send(7)
+    cluster.advance(timedelta(days=3))
+    assert (onboarding.result(), answer.result()) == (None, "a draft for ticket 7")
 
 
 def test_results_are_typed_and_ordered_and_only_the_first_complete_list_counts(

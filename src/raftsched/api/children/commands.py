@@ -133,9 +133,7 @@ def signal_command(request: child_pb2.SignalJobRequest) -> command_pb2.Command:
     """Returns the command without its job, whose name may have to be resolved."""
     if request.execution_id and (request.id or request.HasField("name")):
         raise InvalidField("give either a job or an execution", field="execution_id")
-    if not request.signal:
-        raise InvalidField(f"empty; 1–{limits.SIGNAL_NAME_MAX_LENGTH} characters are allowed", field="signal")
-    validate.check_text(request.signal, limits.SIGNAL_NAME_MAX_LENGTH, "signal")
+    validate.check_signal_name(request.signal)
     _check_at_most(len(request.value), limits.SIGNAL_MAX_BYTES, "bytes", "value")
     if request.encoding not in execution_pb2.ResultEncoding.values():
         raise InvalidField("must be BYTES, TEXT, JSON or JSON_BYTES", field="encoding")

@@ -15,6 +15,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule_words import expression_words
+from raftsched.model.sleeps import is_sleep
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord, ListedJob, WholeJob
@@ -219,7 +220,7 @@ def run_message(run: Found | rows.SkippedRow, waiting: families.Wait | None) -> 
         start_time=_optional_time_field(row.started_ms),
         end_time=_optional_time_field(row.ended_ms),
         error=main_line(row.error)[:LINE_MAX_LENGTH],
-        waits_for=waiting and ("signal" if waiting.signal else "children"),
+        waits_for=waiting and ("sleep" if is_sleep(waiting.signals) else "signal" if waiting.signal else "children"),
     )
 
 

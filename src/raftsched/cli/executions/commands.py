@@ -32,6 +32,7 @@ from raftsched.client import (
     SyncClient,
 )
 from raftsched.model.failure_groups import main_line
+from raftsched.model.sleeps import is_reserved
 
 # `newest_skipped` scans at most this many of a job's occurrences, and misses any older skips.
 _SCAN_LIMIT = 10_000
@@ -196,7 +197,10 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("cause", found.cause),
         ("scheduled for", found.scheduled_for),
         ("fired", found.fire_time),
-        ("wait times out" if found.waiting else "runs again", found.retry_time),
+        (
+            "wait times out" if found.waiting and not is_reserved(found.waiting.signal) else "runs again",
+            found.retry_time,
+        ),
         ("started", found.start_time),
         ("suspended" if found.waiting else "ended", found.end_time),
         ("attempt", found.attempt),

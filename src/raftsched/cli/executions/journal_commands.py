@@ -38,6 +38,7 @@ from raftsched.client import (
     JournalOutcome,
     SyncClient,
 )
+from raftsched.model import sleeps
 from raftsched.model.failure_groups import main_line
 from raftsched.model.phrases import listed, rough_duration
 
@@ -163,12 +164,13 @@ def _entry_rows(entries: list[EntryNode], depth: int, now: datetime | None) -> I
         entry = node.entry
         is_wait = entry.type is JournalEntryType.WAIT
         end = now if entry.outcome is JournalOutcome.PENDING else entry.end_time
-        name = f"for {listed([*map(_json, entry.signals)] or ['children'], 'or')}" if is_wait else entry.name
         outcome = "no outcome" if end is None and entry.outcome is JournalOutcome.PENDING else entry.outcome
+        # Below level 8, a sleep ends as a timeout.
+        has_slept = sleeps.is_sleep(entry.signals) and outcome is JournalOutcome.TIMED_OUT
         yield _Row(
             depth,
-            f"{entry.position} {entry.type.lower()} {name}",
-            Text.assemble(cell(outcome), ", handled" * entry.handled),
+            f"{entry.position} {_label(entry)}",
+            cell(JournalOutcome.DONE) if has_slept else Text.assemble(cell(outcome), ", handled" * entry.handled),
             entry.start_time,
             end if is_wait or entry.type is JournalEntryType.STEP else None,
             "; ".join(_details(entry, is_live=now is not None)),
@@ -179,6 +181,14 @@ def _entry_rows(entries: list[EntryNode], depth: int, now: datetime | None) -> I
             yield _Row(depth + 1, f"and {more:,} more")
 
 
+def _label(entry: JournalEntry) -> str:
+    if sleeps.is_sleep(entry.signals):
+        return f"sleep before retrying {step}" if (step := sleeps.paused_step(entry.signals)) else "sleep"
+    if entry.type is JournalEntryType.WAIT:
+        return f"wait for {listed([*map(_json, entry.signals)] or ['children'], 'or')}"
+    return f"{entry.type.lower()} {entry.name}"
+
+
 def _details(entry: JournalEntry, *, is_live: bool) -> Iterator[str]:
     if entry.children and not entry.signals and entry.type is not JournalEntryType.CANCEL:
         yield f"children: {counts_text(entry.children)}"
@@ -187,7 +197,8 @@ def _details(entry: JournalEntry, *, is_live: bool) -> Iterator[str]:
     if entry.signal and len(entry.signals) > 1:
         yield f"got {_json(entry.signal)}"
     if entry.deadline and is_live and entry.outcome is JournalOutcome.PENDING:
-        yield f"times out at {local_time(entry.deadline.replace(microsecond=0))}"
+        verb = "ends" if sleeps.is_sleep(entry.signals) else "times out"
+        yield f"{verb} at {local_time(entry.deadline.replace(microsecond=0))}"
     if entry.value is not None:
         yield _json(entry.value)
     if entry.error or entry.error_class:

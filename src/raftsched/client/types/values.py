@@ -235,7 +235,8 @@ class Child:
 class Waiting:
     """What a suspended execution waits for."""
 
-    # The signal's name; empty in a wait for children.
+    # The signal's name; empty in a wait for children. A sleep has "raftsched.sleep", and the pause before a step's next
+    # try adds "/" and the step's name.
     signal: str
     # True if the handler has returned. The execution then ends with its last child, and does not run again.
     returned: bool

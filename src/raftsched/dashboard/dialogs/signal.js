@@ -5,10 +5,11 @@ import { action } from "../ui/action.js";
 import { requireJson } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
+import { isSleep } from "../ui/status.js";
 
 /** @param {Api.Execution} run */
 export function signalAction({ execution_id, waiting }) {
-  if (!waiting?.signal) return undefined;
+  if (!waiting?.signal || isSleep(waiting.signal)) return undefined;
   return action(
     "Send signal",
     "SignalJob",

@@ -24,7 +24,7 @@ import { openDialog } from "../ui/dialog.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { executionLink, graphLink, jobLink, queueLink } from "../ui/names.js";
-import { badge, executionStatus, hasEnded } from "../ui/status.js";
+import { badge, executionStatus, hasEnded, isSleep } from "../ui/status.js";
 import { at } from "../ui/times.js";
 
 /** @param {string} execution_id */
@@ -90,7 +90,7 @@ function details(run, job) {
       "Scheduled for": at(run.scheduled_for),
       Fired: at(run.fire_time),
       Ended: hasEnded(run) && run.end_time && at(run.end_time),
-      [run.waiting ? "Wait times out" : "Next attempt"]: run.retry_time && at(run.retry_time),
+      [nextLabel(run)]: run.retry_time && at(run.retry_time),
       "Started by": startedBy(run, job),
       Handler: link(run.handler, "runs", { handler: run.handler }),
       Queue: queueLink(run.queue),
@@ -146,4 +146,13 @@ function actions(run, job) {
         change("POST /api/dead-letter:discard", { execution_ids }),
       ),
   ];
+}
+
+/**
+ * Returns the label of the time at which the execution runs again.
+ * @param {Api.Execution} run
+ */
+function nextLabel({ waiting }) {
+  if (!waiting) return "Next attempt";
+  return isSleep(waiting.signal) ? "Sleeps until" : "Wait times out";
 }

@@ -12,7 +12,7 @@ import { block, dataOf, visible } from "../ui/data.js";
 import { card, code, link } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { className, errorLine, jobLink } from "../ui/names.js";
-import { appearance, badge, hasEnded } from "../ui/status.js";
+import { appearance, badge, hasEnded, isSleep } from "../ui/status.js";
 import { at } from "../ui/times.js";
 import { countsText } from "./children.js";
 
@@ -92,21 +92,22 @@ function entryRow(run, entry, depth) {
   const { position, type, children, error } = entry;
   const status = entryStatus(run, entry);
   const { tone } = appearance(status);
-  const name = type === "WAIT" ? `for ${listed(entry.signals.map(quoted), "or") || "children"}` : entry.name;
+  const sleeps = isSleep(entry.signals[0]);
+  const kind = sleeps ? "Sleep" : words(type ?? "");
   const notes = [
     children && !entry.signals.length && type !== "CANCEL" && (children.total ? countsText(children) : "No children"),
     entry.fail_fast && "Ends at the first failure",
     entry.signal && entry.signals.length > 1 && `Got ${visible(quoted(entry.signal))}`,
-    tone === "busy" && entry.deadline && ["Times out on ", at(entry.deadline)],
+    tone === "busy" && entry.deadline && [sleeps ? "Ends on " : "Times out on ", at(entry.deadline)],
   ].filter(Boolean);
   return {
     key: `${run.execution_id}/${position}`,
     depth,
-    tone: entry.handled ? "warn" : tone,
+    tone: entry.handled && !sleeps ? "warn" : tone,
     title: [
-      h("span", {}, h("span.muted", {}, `${position}. ${words(type ?? "")} `), h("strong", {}, visible(name))),
+      h("span", {}, h("span.muted", {}, `${position}. ${kind} `), h("strong", {}, visible(entryName(entry)))),
       status && badge(status),
-      ["FAILED", "TIMED_OUT"].includes(entry.outcome ?? "") && handledBadge(entry),
+      !sleeps && ["FAILED", "TIMED_OUT"].includes(entry.outcome ?? "") && handledBadge(entry),
     ],
     detail: [
       notes.length > 0 &&
@@ -123,6 +124,14 @@ function entryRow(run, entry, depth) {
   };
 }
 
+/** @param {Api.JournalEntry} entry */
+function entryName({ type, name, signals }) {
+  if (type !== "WAIT") return name;
+  if (!isSleep(signals[0])) return `for ${listed(signals.map(quoted), "or") || "children"}`;
+  const step = signals[0].split("/").slice(1).join("/");
+  return step && `before retrying ${step}`;
+}
+
 /** @param {string} name */
 const quoted = (name) => `“${name}”`;
 
@@ -130,8 +139,10 @@ const quoted = (name) => `“${name}”`;
  * Returns the status of a step or a wait. The other entries cannot fail, and take no time.
  * @param {Api.Execution} run @param {Api.JournalEntry} entry
  */
-function entryStatus(run, { type, outcome }) {
+function entryStatus(run, { type, outcome, signals }) {
   if (type !== "STEP" && type !== "WAIT") return null;
+  // Below level 8, a sleep ends as a timeout.
+  if (outcome === "TIMED_OUT" && isSleep(signals[0])) return "DONE";
   if (outcome !== "PENDING") return type === "WAIT" && outcome === "FAILED" ? "CHILD_FAILED" : outcome;
   if (type === "WAIT") return hasEnded(run) ? "NO_OUTCOME" : "PENDING";
   return run.status === "RUNNING" || run.status === "LEASED" ? "RUNNING" : "NO_OUTCOME";

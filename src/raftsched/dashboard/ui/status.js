@@ -21,6 +21,7 @@ const LOOKS = {
   WAITED: ["busy", "clock"],
   AWAITS_CHILDREN: ["busy", "clock"],
   AWAITS_SIGNAL: ["busy", "clock"],
+  AWAITS_SLEEP: ["busy", "clock", "Sleeping"],
   JOINING: ["busy", "clock"],
   BEHIND: ["warn", "clock"],
   RETRYING: ["warn", "retry"],
@@ -83,10 +84,17 @@ export function badge(status) {
 }
 
 /**
+ * Whether a wait for this signal is a sleep. The pause before a step's next try adds "/" and the step's name.
+ * @param {string | undefined} signal
+ */
+export const isSleep = (signal) => signal?.split("/")[0] === "raftsched.sleep";
+
+/**
  * Returns the status to display for an execution. In the API, FAILED means that another attempt will follow.
  * @param {{status: string | null, attempt: number, waiting?: Api.Waiting | null}} execution
  */
 export function executionStatus({ status, attempt, waiting }) {
+  if (isSleep(waiting?.signal)) return "AWAITS_SLEEP";
   if (waiting) return waiting.signal ? "AWAITS_SIGNAL" : "AWAITS_CHILDREN";
   if (status === "FAILED") return "RETRYING";
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;

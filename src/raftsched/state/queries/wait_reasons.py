@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import suspicion
+from raftsched.model import sleeps, suspicion
 from raftsched.model.handler_sets import HandlerSet, describe_unserved, unserved_reason
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
@@ -55,6 +55,9 @@ def describe_job_ahead(ahead: int) -> str:
 
 def describe_wait(view: View, execution: int, wait: Wait) -> str:
     """Returns words such as "waits for 12 of 600 children; 2 failed"."""
+    if sleeps.is_sleep(wait.signals):
+        step = sleeps.paused_step(wait.signals)
+        return f'waits for the next try of the step "{step}"' if step else "waits for the end of a sleep"
     if wait.signal:
         return "waits for the signal " + " or ".join(f'"{name}"' for name in wait.signals)
     counts = Counts.of(awaited_spawns(view, execution, wait))

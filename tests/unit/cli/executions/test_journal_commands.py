@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from raftsched.client import InvalidField
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
 from tests.unit.cli.flows import cli, lenient, part, repeated_by_replay, run, strict, why
@@ -43,6 +44,22 @@ def test_a_wait_is_shown_neither_as_an_end_nor_as_pending_after_a_cancel(cluster
     assert "\nsuspended " in cli.text("execution", "get", "1")
     cli.text("job", "cancel", "flow")
     assert "no outcome" in cli.text("job", "journal", "flow").splitlines()[-1]
+
+
+def test_a_sleep_is_shown_with_its_end_and_takes_no_signal(cluster: LocalCluster) -> None:
+    run(cluster, "sleep, retry")
+    assert "signal" not in why("SNOOZED", "sleeps until", "in 1m")
+    assert "\nruns again " in cli.text("execution", "get", "1")
+    cluster.advance(60)
+    assert "signal" not in why("BACKOFF", "sleeps until", '"parse" again', "ValueError: invalid literal")
+    text = cli.text("job", "journal", "flow")
+    first, _, pause = text.splitlines()[-3:]
+    assert (first.split()[:3], "signal" in text) == (["0", "sleep", "DONE"], False)
+    assert all(words in pause for words in ("2 sleep before retrying parse", "PENDING", "ends at"))
+    for name in ("raftsched.sleep", "raftsched.sleep/parse"):
+        with pytest.raises(InvalidField, match="reserved"):
+            cluster.client.signal(1, name)
+    assert cluster.client.signal(1, "raftsched.sleepy")
 
 
 def test_an_update_lists_only_the_changed_settings_of_a_parent(cluster: LocalCluster) -> None:

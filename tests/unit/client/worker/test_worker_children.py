@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from raftsched.client import Client, Context, JobFailed, RetryPolicy, Waiting, Worker, tracing
 from raftsched.client.tracing.otel_spans import Spans
-from tests.unit.client.worker.waiting_tasks import blocking, day, in_a_group, returns_early, stages
+from tests.unit.client.worker.waiting_tasks import blocking, day, in_a_group, returns_early, sleeps_and_gives_up, stages
 from tests.waiting import DEADLINE_S, eventually
 
 
@@ -89,3 +89,19 @@ async def test_a_worker_follows_the_journal(node: str, caplog: pytest.LogCapture
             await serving
     # The second stage has failed in a run that began as the last attempt.
     assert [one.job for one in caplog.records if one.levelno == logging.ERROR] == [early]
+
+
+async def test_a_handler_in_a_process_sleeps_and_retries_a_step(node: str) -> None:
+    app = Worker([node], queues=["sleeping"], concurrency=1)
+    task = app.task(strict=True, process=True)(sleeps_and_gives_up)
+    async with Client([node]) as client:
+        (job,) = await client.create_many([task.prepare().spec])
+        serving = asyncio.create_task(app.serve())
+        try:
+            with pytest.raises(JobFailed, match=r"ValueError.*allows no further try"):
+                await client.wait_value(job, timeout=DEADLINE_S)
+        finally:
+            app.stop()
+            await serving
+        execution = await anext(client.executions(job))
+        assert [entry.outcome async for entry in client.journal(execution.id)] == ["DONE", "FAILED"] * 2

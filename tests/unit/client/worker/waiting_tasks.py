@@ -4,7 +4,7 @@ import asyncio
 import os
 from datetime import date
 
-from raftsched.client import Suspended, Worker, current_context
+from raftsched.client import RetryPolicy, Suspended, Worker, current_context
 
 app = Worker()
 
@@ -63,3 +63,9 @@ def stages() -> None:
 def returns_early() -> None:
     if current_context().attempt == 1:
         stages()
+
+
+def sleeps_and_gives_up() -> None:
+    ctx = current_context()
+    ctx.sleep(0.05)
+    ctx.with_retry(RetryPolicy(max_attempts=2, initial_backoff=0.05)).step("parse", int, "x")

@@ -198,6 +198,19 @@ def test_a_replay_reopens_only_an_unhandled_timeout_and_a_retry_none(node: Node,
     assert flow.check(signal="paid", timeout_ms=100) == (WAIT_OUTCOME_TIMED_OUT if is_handled else WAIT_OUTCOME_SUSPEND)
 
 
+@pytest.mark.parametrize("node_level", [levels.FINISHED_SLEEPS - 1, levels.FINISHED_SLEEPS])
+@pytest.mark.parametrize("signal", ["raftsched.sleep", "raftsched.sleep/card"])
+def test_a_replay_repeats_a_finished_sleep_only_below_level_8(node: Node, node_level: int, signal: str) -> None:
+    flow, is_final = Flow(node), node_level == levels.FINISHED_SLEEPS
+    flow.suspend(signal=signal, timeout_ms=100)
+    node.advance(100)
+    flow.lease()
+    assert flow.check(signal=signal, timeout_ms=100) == (WAIT_OUTCOME_DONE if is_final else WAIT_OUTCOME_TIMED_OUT)
+    flow.die()
+    flow.replay()
+    assert flow.check(signal=signal, timeout_ms=100) == (WAIT_OUTCOME_DONE if is_final else WAIT_OUTCOME_SUSPEND)
+
+
 def test_a_handler_that_snoozes_after_a_timeout_sees_a_later_signal(node: Node) -> None:
     flow = Flow(node)
     for timeout_ms in (0, 100):
