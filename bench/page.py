@@ -223,9 +223,11 @@ def fleet() -> str:
 
 @block
 def mixed_fleets() -> str:
-    result, systems = read("mixed_fleets.json"), ("raftsched", "Celery", "asynq")
-    rows = [(title, *(cells[system] for system in systems)) for title, cells in result["rows"].items()]
-    return table("mixed_fleets.json", [result], ("Situation", *systems), rows)
+    results = [read("mixed_fleets.json"), read("quiet_outage.json")]
+    systems = ("raftsched", "Celery", "asynq")
+    rows = [(title, *(cells[one] for one in systems)) for run in results for title, cells in run["rows"].items()]
+    note = f" The last two rows were [measured](../bench/results/quiet_outage.json) on {measured_on(results[1:])}."
+    return table("mixed_fleets.json", results[:1], ("Situation", *systems), rows, note)
 
 
 @block

@@ -17,6 +17,8 @@ import (
 
 const retries, deadRetries = 2, 14
 
+const ownDefaults = "defaults"
+
 var errDead = errors.New("the endpoint is dead")
 
 var redis = asynq.RedisClientOpt{Addr: os.Getenv("BENCH_ADDRESS")}
@@ -33,6 +35,9 @@ func (j job) task() *asynq.Task {
 	if j.IsUrgent {
 		queue = "urgent"
 	}
+	if j.Handler == ownDefaults {
+		return asynq.NewTask(j.Handler, must(json.Marshal(j)))
+	}
 	most := retries
 	if j.Tag == "dead" {
 		most = deadRetries
@@ -40,7 +45,10 @@ func (j job) task() *asynq.Task {
 	return asynq.NewTask(j.Handler, must(json.Marshal(j)), asynq.Queue(queue), asynq.MaxRetry(most))
 }
 
-func backoff(retried int, err error, _ *asynq.Task) time.Duration {
+func backoff(retried int, err error, task *asynq.Task) time.Duration {
+	if task.Type() == ownDefaults {
+		return asynq.DefaultRetryDelayFunc(retried, err, task)
+	}
 	if errors.Is(err, errDead) {
 		return time.Second
 	}

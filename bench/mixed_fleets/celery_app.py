@@ -11,6 +11,7 @@ from bench.mixed_fleets.handler import (
     DEAD_TAG,
     FIRST_BACKOFF_S,
     HANDLERS,
+    OWN_DEFAULTS,
     note,
     run,
 )
@@ -41,6 +42,8 @@ for name in HANDLERS:
         retry_backoff=FIRST_BACKOFF_S,
         retry_jitter=False,
     )(handle)
+# Without `autoretry_for`, Celery retries nothing.
+app.task(name=OWN_DEFAULTS, bind=True, autoretry_for=(ConnectionError,))(handle)
 
 
 @signals.worker_ready.connect

@@ -8,7 +8,9 @@ import time
 from pathlib import Path
 
 HANDLERS = ("work", "other")
-# raftsched's default retry policy, which the peers get too. The backoff doubles.
+# The jobs of this handler keep each system's own default retry policy.
+OWN_DEFAULTS = "defaults"
+# The default retry policy of raftsched's `Worker`, which all other jobs get in every system. The backoff doubles.
 ATTEMPTS, FIRST_BACKOFF_S = 3, 1
 # Jobs with this tag go to a dead endpoint. They always fail, and have more attempts, with a fixed backoff.
 DEAD_TAG, DEAD_ATTEMPTS = "dead", 15

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from bench.mixed_fleets.handler import HANDLERS, run
+from bench.mixed_fleets.handler import HANDLERS, OWN_DEFAULTS, run
 from raftsched.client import Context, Worker
 
 
@@ -13,6 +13,6 @@ def handle(context: Context) -> None:
 
 if __name__ == "__main__":
     app = Worker([os.environ["BENCH_ADDRESS"]], name=os.environ["BENCH_WORKER"], concurrency=int(sys.argv[1]))
-    for name in HANDLERS:
+    for name in (*HANDLERS, OWN_DEFAULTS):
         app.handler(name)(handle)
     app.run()

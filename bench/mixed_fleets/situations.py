@@ -1,13 +1,14 @@
-"""The six situations. Each runs on an empty system, and returns its cells of the table, by the title of their row.
+"""The seven situations. Each runs on an empty system, and returns its cells of the table, by the title of their row.
 
 `scale` shrinks the backlogs and the measured periods.
 """
 
 import math
+import statistics
 import time
 from collections import Counter
 
-from bench.mixed_fleets.handler import ATTEMPTS, DEAD_TAG
+from bench.mixed_fleets.handler import ATTEMPTS, DEAD_TAG, OWN_DEFAULTS
 from bench.mixed_fleets.systems import Job, System
 
 Cells = dict[str, str]
@@ -35,6 +36,29 @@ def outage(system: System, scale: float) -> Cells:
     return {
         f"{title}: calls that it gets, usually {16 * outage_s}": f"{len(system.events('failed')):,}",
         f"{title}: dead letters among {jobs:,} jobs": f"{_count_dead(system):,}",
+    }
+
+
+def quiet_outage(system: System, scale: float) -> Cells:
+    jobs = math.ceil(60 * scale)
+    system.start_workers(1, 4)
+    system.outage.touch()
+    began_s = time.time()
+    for number in range(jobs):
+        system.send([Job(f"call-{number}", 100, OWN_DEFAULTS)])
+        _wait_until(system, began_s + number + 1)
+    system.outage.unlink()
+    ended_s, attempts = time.time(), system.default_attempts
+    system.wait(
+        lambda: len(system.events("succeeded")) + _count_dead(system, attempts) >= jobs, "all jobs have ended", 900
+    )
+    delays_s = [one.time_s - ended_s for one in system.events("succeeded")]
+    title = f"A service is down for {jobs} s, at a job a second and with each system's default retries"
+    return {
+        f"{title}: dead letters": f"{_count_dead(system, attempts)}",
+        f"{title}: from its return until half of the jobs are done, and all": (
+            f"{statistics.median(delays_s):.0f} s, {max(delays_s):.0f} s" if delays_s else "none is done"
+        ),
     }
 
 
@@ -101,8 +125,8 @@ def webhooks(system: System, scale: float) -> Cells:
     return {"A third of 6 webhooks a second go to dead endpoints: longest wait of the others": cell}
 
 
-def _count_dead(system: System) -> int:
-    return sum(one.attempt == ATTEMPTS for one in system.events("failed"))
+def _count_dead(system: System, attempts: int = ATTEMPTS) -> int:
+    return sum(one.attempt == attempts for one in system.events("failed"))
 
 
 def _wait_until(system: System, time_s: float) -> None:
@@ -112,6 +136,7 @@ def _wait_until(system: System, time_s: float) -> None:
 SITUATIONS = {
     "broken-worker": broken_worker,
     "outage": outage,
+    "quiet-outage": quiet_outage,
     "urgent": urgent,
     "schedule": schedule,
     "burst": burst,

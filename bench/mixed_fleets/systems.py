@@ -17,8 +17,15 @@ import celery
 from bench.compare.packages import go_module, run_tool
 from bench.compare.servers import Redis
 from bench.fleet.peers import ASYNQ
-from bench.mixed_fleets.handler import CELERY_URGENT, CELERY_USUAL, DEAD_ATTEMPTS, DEAD_TAG, FIRST_BACKOFF_S
-from raftsched.client import Backoff, JobSpec, RetryPolicy, SyncClient
+from bench.mixed_fleets.handler import (
+    CELERY_URGENT,
+    CELERY_USUAL,
+    DEAD_ATTEMPTS,
+    DEAD_TAG,
+    FIRST_BACKOFF_S,
+    OWN_DEFAULTS,
+)
+from raftsched.client import LONG_RETRY, Backoff, JobSpec, RetryPolicy, SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
 from tests.waiting import until
@@ -54,6 +61,8 @@ class System(ABC):
     """An empty server, which runs with all its workers until `stack` closes. Handlers fail while `outage` exists."""
 
     title: str
+    # The number of attempts of a job with the handler OWN_DEFAULTS.
+    default_attempts: int
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self._directory, self._stack = directory, stack
@@ -79,7 +88,7 @@ class System(ABC):
             self._events.append(Event._make((*words, int(attempt), float(time_s))))
         return [one for one in self._events if one.outcome == outcome and tag in ("", one.tag)]
 
-    def wait(self, condition: Callable[[], object], what: str) -> None:
+    def wait(self, condition: Callable[[], object], what: str, within_s: float = _DEADLINE_S) -> None:
         """Raises AssertionError if a worker exits, or the wait takes too long."""
 
         def holds() -> object:
@@ -87,7 +96,7 @@ class System(ABC):
                 process.require_alive()
             return condition()
 
-        until(holds, what, _DEADLINE_S, every_s=0.05)
+        until(holds, what, within_s, every_s=0.05)
 
     @abstractmethod
     def send(self, jobs: Sequence[Job]) -> None: ...
@@ -119,6 +128,7 @@ class System(ABC):
 
 class Raftsched(System):
     title = "raftsched"
+    default_attempts = 10
 
     def send(self, jobs: Sequence[Job]) -> None:
         self._client.create_many(
@@ -128,7 +138,7 @@ class Raftsched(System):
                     payload={"tag": job.tag, "run_ms": job.run_ms},
                     priority=9 if job.is_urgent else 0,
                     concurrency_key=job.key,
-                    retry=_DEAD_RETRY if job.tag == DEAD_TAG else None,
+                    retry=_DEAD_RETRY if job.tag == DEAD_TAG else LONG_RETRY if job.handler == OWN_DEFAULTS else None,
                 )
                 for job in jobs
             ]
@@ -152,6 +162,7 @@ class Raftsched(System):
 
 class Celery(System):
     title = "Celery"
+    default_attempts = 4
     _command = (sys.executable, "-m", "celery", "--app=bench.mixed_fleets.celery_app")
 
     def send(self, jobs: Sequence[Job]) -> None:
@@ -174,6 +185,7 @@ class Celery(System):
 
 class Asynq(System):
     title = "asynq"
+    default_attempts = 26
 
     def send(self, jobs: Sequence[Job]) -> None:
         listed = json.dumps([job._asdict() for job in jobs]).encode()
