@@ -89,19 +89,21 @@ func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJou
 	return requests
 }
 
-// finalSource returns a step whose final failure the error comes from. It returns "" if there is none, or if the error
-// also comes from a step that the next run calls again, such as a compensation.
+// finalSource returns a step whose final failure the error comes from. It returns "" if there is none, or if the next
+// run calls any failed step again, such as a compensation or a fallback.
 func (r *runFailures) finalSource(err error, reopenedSteps []string) (step string) {
 	sources := map[int]bool{}
 	r.findSources(err, sources)
 	for i, outcome := range r.outcomes {
-		if !sources[i] || outcome.step == "" {
+		if outcome.step == "" || outcome.err == nil {
 			continue
 		}
 		if !outcome.isFinal(r.calls, reopenedSteps) {
 			return ""
 		}
-		step = outcome.step
+		if sources[i] {
+			step = outcome.step
+		}
 	}
 	return step
 }

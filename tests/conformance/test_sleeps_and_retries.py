@@ -152,5 +152,10 @@ async def test_a_strict_handlers_final_error_is_not_retried(world: World, interp
         card, _ = [entry async for entry in world.client.journal(letter.id)]
         assert letter.error_class == card.error_class
 
+        hidden = block("undo", step("card"), otherwise=[block("try", step("refund"), any=True, otherwise=[])])
+        flow = await world.start("strict", hidden, card=["declined"], refund=["down"])
+        await flow.dead_letter()
+        assert flow.asked == ["card", "refund", "refund"], "a compensation is retried although its error was dropped"
+
         flow = await world.start("plain", undone, card=["down"])
         assert (await flow.notes(), flow.asked[:3]) == (["card"], ["card", "refund", "card"])

@@ -114,11 +114,14 @@ class Failures:
         for cause in _causes(error, set()):
             if cause in self._exhausted:
                 return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
+
+        def is_final(one: _Failure) -> bool:
+            return one.step not in reopened_steps and (one.is_remembered or one.calls < self.calls)
+
         sources = self._sources(error) if self._is_strict else []
-        if sources and all(
-            one.step and one.step not in reopened_steps and (one.is_remembered or one.calls < self.calls)
-            for one in sources
-        ):
+        # A retry is of use if it calls any failed step again, such as a fallback whose error the handler has dropped.
+        others = (one for one in self._latest.values() if one.step)
+        if sources and all(one.step and is_final(one) for one in (*sources, *others)):
             return (
                 f"this error of the step {sources[0].step!r} is final, because the handler went on after it; give the"
                 " step a retry policy, with ctx.with_retry(policy).step(...), to retry it before the handler sees its"
