@@ -67,6 +67,8 @@ type flow struct {
 	ended error
 	// over is closed when ended is set.
 	over chan struct{}
+	// returned is closed when the handler has returned. Goroutines that it has started may still be running.
+	returned chan struct{}
 	// hasLeft means that a handler which is not strict has left its journal, so the run is no longer compared.
 	hasLeft   bool
 	endsEarly bool
@@ -90,6 +92,7 @@ func (e *Execution) ensureFlow() *flow {
 		f := &flow{
 			e: e, patches: map[string]bool{}, used: map[callID]bool{}, repeats: map[callID]uint32{},
 			active: map[pb.JournalEntryType]int{}, latest: latestFailures{}, over: make(chan struct{}),
+			returned: make(chan struct{}),
 		}
 		f.changed.L = &f.mu
 		e.flow.CompareAndSwap(nil, f)
@@ -384,6 +387,7 @@ func EndEarly[T any](e *Execution, result T) T {
 
 // conclude checks what the handler and its middleware have returned, and returns the error to report.
 func (f *flow) conclude(err error) error {
+	close(f.returned)
 	if cause := f.e.stoppedBy(); f.e.endedBy() != nil || cause != nil && cause != ErrCancelled {
 		return err
 	}
@@ -413,6 +417,15 @@ func (f *flow) conclude(err error) error {
 			"or wait with AllowFailures", ignored[0]))
 	}
 	return err
+}
+
+func (f *flow) hasReturned() bool {
+	select {
+	case <-f.returned:
+		return true
+	default:
+		return false
+	}
 }
 
 // finalError applies J15 to a handler's error that comes from the final failure of a step.

@@ -17,6 +17,9 @@ var (
 	errDrained = errors.New("a drain has ended the step's pause")
 )
 
+// errAbandoned goes to a goroutine that has outlived its handler. No step records it, so the step stays open (J14).
+var errAbandoned = errors.New("the handler has returned, so the step gets no further try in this run")
+
 // RunStepWithRetry is like [RunStep], and tries the step again by its own retry policy before the handler gets an error.
 // The policy consists of the options [Retry], [MaxBackoff] and [NonRetryable], or of any other [Option] that sets only
 // Job.Retry. It has a job's defaults. It needs cluster level 5.
@@ -27,7 +30,8 @@ var (
 // An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try. A panic
 // counts as an error of the class "panic". The last try's error is [Permanent], so the job's policy adds no tries.
 //
-// No try begins after ctx has ended. To limit the time of each try, derive a context inside work.
+// No try begins after ctx has ended or the handler has returned. To limit the time of each try, derive a context
+// inside work.
 func RunStepWithRetry[T any](ctx context.Context, e *Execution, name string, work func() (T, error), policy ...Option) (result T, err error) {
 	checked, err := newStepPolicy(policy)
 	if err != nil {
@@ -77,6 +81,9 @@ func (c *call) step(ctx context.Context, policy *stepPolicy, work func() (any, e
 		if err := c.sleepBeforeNextTry(t.pause); err != nil {
 			return nil, err
 		}
+		if c.hasReturned() {
+			return nil, errAbandoned
+		}
 	}
 }
 
@@ -116,6 +123,8 @@ func (c *call) tryUnderClaim(ctx context.Context, t *tries, work func() (any, er
 		switch {
 		case !goesOn:
 			return nil, c.fail(Permanent(err), false)
+		case c.hasReturned():
+			return nil, errAbandoned
 		case !c.beginPause():
 			if err := c.pauseInPlace(ctx, pause, err); err != nil {
 				return nil, err
@@ -191,9 +200,12 @@ func (c *call) pauseInPlace(ctx context.Context, pause time.Duration, last error
 	case <-ctx.Done():
 	case <-e.ctx.Done():
 	case <-c.over:
+	case <-c.returned:
 	case <-draining:
 	}
 	switch cause := cmp.Or(e.endedBy(), e.stoppedBy()); {
+	case c.hasReturned():
+		return errAbandoned
 	case cause != nil:
 		return c.end(cause)
 	case draining != nil && e.isDraining():

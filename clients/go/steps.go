@@ -3,6 +3,7 @@ package raftsched
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
@@ -137,7 +138,7 @@ func (c *call) perform(work func() (any, error)) (any, error) {
 // fail records a step's error, and returns the error for the handler.
 func (c *call) fail(err error, panicked bool) error {
 	e, tokens := c.e, c.e.client.config.tokens
-	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) {
+	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) || errors.Is(err, errAbandoned) {
 		return err
 	}
 	record := recordError(err, panicked, tokens)

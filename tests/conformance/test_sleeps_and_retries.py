@@ -141,6 +141,27 @@ async def test_a_concurrent_or_nested_step_pauses_in_place(world: World, interpr
     assert sorted(await flow.journal()) == ["card PENDING", "other DONE"]
 
 
+@rule("J14")
+async def test_the_handlers_end_ends_a_pause_in_place(world: World, interpreter: list[str]) -> None:
+    async def ship_beside_pay(handler: str) -> Flow:
+        ship, pay = asyncio.Future(), asyncio.Future()
+        flow = await world.start(
+            handler, block("race", retried("ship", 3, HOUR_MS), step("pay")), ship=[ship], pay=[pay]
+        )
+        await eventually(lambda: len(flow.asked) == 2, "both steps", every_s=0.02)
+        ship.set_result("declined")
+        pay.set_result("broken")
+        return flow
+
+    async with world.worker(interpreter):
+        for handler in ("strict", "plain"):
+            flow = await ship_beside_pay(handler)
+            assert ("broken" in (await flow.dead_letter()).error, flow.asked.count("ship")) == (True, 1)
+            assert sorted(await flow.journal()) == ["pay FAILED", "ship PENDING"]
+            await flow.replay()
+            assert (await flow.notes(), flow.asked.count("ship")) == ([], 2)
+
+
 @rule("J15")
 async def test_a_strict_handlers_final_error_is_not_retried(world: World, interpreter: list[str]) -> None:
     undone = block("undo", step("card"), otherwise=[step("refund")])

@@ -187,7 +187,7 @@ test("the next try of a step gets the results of its inner steps", async () => {
   assert.deepEqual([await execution(false).run(code), inner.tries, outer.tries], ["done", 1, 3]);
 });
 
-test("a stop, a drain and the end of a handler that is not strict end a pause in place, and record nothing", async () => {
+test("a stop, a drain and the end of the handler end a pause in place, and record nothing", async () => {
   for (const [option, errorClass, nested] of [
     ["signal", "AbortError"],
     ["draining", "raftsched.Shutdown"],
@@ -216,10 +216,10 @@ test("a stop, a drain and the end of a handler that is not strict end a pause in
   }
 });
 
-test("a strict run that has failed lets a concurrent step use its remaining tries", async () => {
+test("a strict run that has failed begins no further try of a concurrent step", async () => {
   const work = down(2);
-  const code = (x) => Promise.all([x.step("a", work, { backoffMs: 5 }), x.step("b", down(1))]);
-  assert.deepEqual([(await report(code)).permanent, work.tries], [false, 3]);
+  const code = (x) => Promise.all([x.step("a", work, { backoffMs: DAY_MS }), x.step("b", down(1))]);
+  assert.deepEqual([(await report(code)).permanent, work.tries], [false, 1]);
 });
 
 test("a run that starts at most once keeps trying during a drain", async () => {

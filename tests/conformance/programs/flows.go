@@ -168,6 +168,16 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 		return r.branch(ctx, a, applies)
 	case "parallel":
 		return r.inParallel(ctx, a.Body)
+	case "race":
+		ended := make(chan error, len(a.Body))
+		for _, one := range a.Body {
+			go func() { ended <- (&run{e: r.e, flow: r.flow}).run(ctx, []action{one}) }()
+		}
+		for range a.Body {
+			if err := <-ended; err != nil {
+				return err
+			}
+		}
 	}
 	return err
 }

@@ -17,6 +17,7 @@ actions as JSON. It returns the strings that these have noted, without empty one
 | undo | runs "body"; after any error, runs "otherwise" outside the `except` block, and raises the error | |
 | if, patch | runs "body" if "name" is the last note, or a patch that applies; else "otherwise" | |
 | parallel | runs the actions of "body" at once, and after all have ended, raises the first one's error | theirs |
+| race | runs the actions of "body" at once, and raises the first error without waiting for the others | |
 
 | Answer | Meaning |
 |---|---|
@@ -137,6 +138,8 @@ class Run:
                 await self.run(body if holds else otherwise)
             case "parallel":
                 await self._in_parallel(body)
+            case "race":
+                await asyncio.gather(*(Run(context, self._ask).run([one]) for one in body))
 
     async def _work(self, body: list[dict], question: str) -> str | None:
         await Run(self._context, self._ask).run(body)

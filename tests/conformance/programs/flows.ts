@@ -112,6 +112,9 @@ class Run {
         return this.run(this.#notes.at(-1) === name ? body : otherwise);
       case "patch":
         return this.run((await execution.patched(name)) ? body : otherwise);
+      case "race":
+        await Promise.all(body.map((one) => new Run(this.flow, execution).run([one])));
+        return;
       case "parallel":
         for (const outcome of await Promise.allSettled(body.map((one) => new Run(this.flow, execution).run([one])))) {
           if (outcome.status === "rejected") throw outcome.reason;

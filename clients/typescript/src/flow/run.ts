@@ -90,12 +90,7 @@ export class Run {
 
   close(): void {
     this.closed = true;
-    if (this.abandonsSteps) this.#over?.abort();
-  }
-
-  /** Whether the handler has ended, and its outcome is reported without waiting for its steps (rule J10). */
-  get abandonsSteps(): boolean {
-    return this.closed && !this.settings.strict;
+    this.#over?.abort();
   }
 
   /** Whether the run should move to another worker. One that starts at most once cannot. */
@@ -104,9 +99,9 @@ export class Run {
     return draining.aborted && !job.atMostOnceGraceMs;
   }
 
-  /** Waits in the handler's slot, but only until the run is ended or stopped, hands over, or abandons its steps. */
+  /** Waits in the handler's slot, but only until the run is ended, stopped or closed, or hands over. */
   async pause(ms: number): Promise<void> {
-    if (this.ended || this.abandonsSteps || this.settings.skipsPauses) return;
+    if (this.ended || this.closed || this.settings.skipsPauses) return;
     const { signal, draining, job } = this.settings.execution;
     this.#over ??= new AbortController();
     const early = AbortSignal.any([this.#over.signal, signal, ...(job.atMostOnceGraceMs ? [] : [draining])]);

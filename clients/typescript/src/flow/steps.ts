@@ -11,7 +11,7 @@ import { type Decoder, decodeStored, encodeResult, json, MAX_SMALL_RESULT_BYTES,
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { isWithin, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
-import { checkName, outcomeOfRefusal, permanentIf, type Run } from "./run.js";
+import { checkName, lateCall, outcomeOfRefusal, permanentIf, type Run } from "./run.js";
 import { sleep } from "./sleeps.js";
 import { type ErrorClass, rebuildError, type StoredError, storeError, verdictOf } from "./step-errors.js";
 import { policyOf, type StepPolicy, Tries } from "./step-retries.js";
@@ -187,6 +187,8 @@ export class Steps {
   async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "slept"> {
     const { execution, strict } = this.run.settings;
     if (execution.signal.aborted) throw this.run.end(execution.signal.reason);
+    // The handler has ended while the sleep before this try was being checked.
+    if (this.run.closed && step.tries.count) throw lateCall();
     if (!this.run.isHandingOver || step.mayBeInner) {
       const outcome = await this.#begun.add(this.#perform(step, entry));
       if (outcome !== "handing over") return outcome;
@@ -241,7 +243,7 @@ export class Steps {
     await run.pause(pauseMs);
     if (run.ended || signal.aborted) throw run.end(signal.reason);
     // The handler has ended without this step. Its entry stays pending, so a later run tries it again.
-    if (run.abandonsSteps) throw thrown;
+    if (run.closed) throw thrown;
     return run.isHandingOver ? "handing over" : undefined;
   }
 

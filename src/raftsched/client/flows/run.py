@@ -125,7 +125,8 @@ class Run:
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
         self._has_warned = False
-        self._is_closed = False
+        # Whether the handler has ended. Tasks or threads that it has started may still be running.
+        self.is_closed = False
         self._has_concluded = False
         # Guards the fields below.
         self.lock = threading.Lock()
@@ -178,7 +179,7 @@ class Run:
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
         await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
         self.refuse_if_ended()
-        if self._is_closed and not in_step.get():
+        if self.is_closed and not in_step.get():
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
         if self.is_strict:
@@ -325,7 +326,7 @@ class Run:
 
     async def close(self, calls: Calls, error: BaseException | None) -> None:
         """Waits for the steps whose outcomes must be stored before the handler's own. Only inner steps begin later."""
-        self._is_closed = True
+        self.is_closed = True
         # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
         awaits_all = self.is_strict and isinstance(error, Exception)
         await self.wait_for(

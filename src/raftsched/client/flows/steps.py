@@ -28,7 +28,7 @@ from raftsched.client.messages.failure_reports import PlainFailure, report_of
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import reject_unevaluated
-from raftsched.client.outcomes import Snooze
+from raftsched.client.outcomes import Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 
 logger = logging.getLogger(__name__)
@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 # happen again. A TaskGroup or a race cancels at once, since the outcome that caused it is remembered too. Otherwise the
 # cause was a timeout.
 _CANCEL_ITERATIONS = 20
-# How often a pause in place looks whether the worker has stopped the handler.
+# How often a pause in place looks whether the handler has ended or was stopped.
 _STOP_CHECK_S = 0.1
 _MS = timedelta(milliseconds=1)
 
@@ -201,6 +201,7 @@ class _Step:
                 if (pause := await self._pause_after(error)) is None:
                     await self._record_error(error)
                     raise
+                self._abandon_after_handler()
                 if self._may_suspend and self._run.begin_pause_if_alone(self._operation):
                     await self._ask(self._completion(b"", error=stored_error(error, pause // _MS)))
                     return pause
@@ -221,7 +222,7 @@ class _Step:
         report = report_of(error)
         # In place, a simulated clock would never reach the time for which the step is waiting.
         ends_run = not (operation.is_nested or operation.is_concurrent) or sleeps.is_clock_simulated()
-        if report.snooze and ends_run and not self._steps.starts_once:
+        if report.snooze and ends_run and not (self._steps.starts_once or self._run.is_closed):
             await self._run.snooze_from_step(self._calls, operation, report.retry_after_ms / 1000, report.error)
         self._failures += not report.snooze
         if (pause_ms := policy.pause_ms(report, self._failures, (sleeps.now_s() - self._began_s) * 1000)) is None:
@@ -243,21 +244,28 @@ class _Step:
             operation.is_pausing = True
             await sleeps.check(run, call, length, self._ask)
         run.idle(operation)
+        self._abandon_after_handler()
 
     async def _pause_in_place(self, length: timedelta) -> None:
-        """Waits without giving up the claim or the slot. A stop ends the wait, and so does a drain."""
+        """Waits without giving up the claim or the slot. A stop, a drain or the handler's end ends the wait."""
         draining = Draining() if self._steps.starts_once else self._steps.block.draining
         left_s = length.total_seconds()
         if sleeps.is_clock_simulated():
             self._began_s, left_s = self._began_s - left_s, 0
         end_s = time.monotonic() + left_s
-        while self._cancellation is None and not self._is_over:
+        while self._cancellation is None and not (self._is_over or self._run.is_closed):
             slice_s = max(0, min(end_s - time.monotonic(), _STOP_CHECK_S))
             if draining.wait(slice_s) if isinstance(self._calls, BlockingCalls) else await draining.await_(slice_s):
                 await self._hand_over()
             if slice_s < _STOP_CHECK_S:
                 break
         self._run.refuse_if_ended()
+        self._abandon_after_handler()
+
+    def _abandon_after_handler(self) -> None:
+        """Allows no further try once the handler has ended. The step stays open, and so do the steps around it."""
+        if self._run.is_closed:
+            raise Suspended(f"the handler has ended, so {self._identity} gets no further try in this run")
 
     @property
     def _is_over(self) -> bool:
