@@ -32,7 +32,7 @@ def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, na
     expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
     visitor.sees("gets the same value", within=visitor.dialog)
     visitor.dialog.get_by_label("Begin at").select_option("@0")
-    visitor.sees("can run again", "reserve", within=visitor.dialog)
+    visitor.sees("can run again", "reserve", "are not undone", within=visitor.dialog)
     visitor.press("Close", visitor.dialog)
 
     visitor.press("Replay")
@@ -53,6 +53,11 @@ def test_a_sleep_is_shown_with_its_end_and_offers_no_signal(visitor: Visitor, sh
     visitor.sees("0. Sleep", "Sleep before retrying parse", "Ends on", within=visitor.card("Journal"))
     visitor.sees("Sleeps until", within=visitor.card("Details"))
     expect(visitor.main).not_to_contain_text(re.compile(r"(Send|Awaits|the) signal|raftsched\.sleep|imes out"))
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.sees("Retry now")
+    expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
+    visitor.press("Retry now")
+    visitor.sees("4. Sleep before retrying parse", within=visitor.card("Journal"))
     visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 

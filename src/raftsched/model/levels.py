@@ -220,6 +220,7 @@ DISCARDS_BEYOND_GAPS = 8  # A removed schedule's dead letters are discarded even
 REPLAYS_FROM_ENTRY = 8  # A replay can begin at a step or a wait, and forgets the journal from there on.
 RUNS_FOLLOW_SCHEDULES = 8  # The waiting executions of a named schedule move to its new queue.
 FINISHED_SLEEPS = 8  # A sleep that is over is DONE in the journal, so that a replay does not sleep again.
+STEPS_RETRIED_NOW = 8  # A retry on request also ends the pause before a step's next try.
 LARGE_STEPS = 8  # A step's result may have 1 MiB.
 
 

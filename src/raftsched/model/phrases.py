@@ -13,6 +13,12 @@ ZONE_DATA_DIFFERS = "the time zone database differs between the nodes"
 # Numbered as in cron.
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
+# The caution that goes with a replay from a step or a wait.
+NOT_UNDONE = (
+    "The effects of forgotten steps are not undone. If one of them undid an earlier step, as a refund undoes a charge, "
+    "begin at that earlier step"
+)
+
 
 def listed(items: Iterable[str], word: str = "and") -> str:
     """Joins one or more items: "a, b and c"."""

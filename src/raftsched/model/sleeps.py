@@ -15,6 +15,11 @@ def is_sleep(signals: Sequence[str]) -> bool:
     return len(signals) == 1 and is_reserved(signals[0])
 
 
+def is_pause(signals: Sequence[str]) -> bool:
+    """Whether a wait for these signals is the pause before a step's next try."""
+    return is_sleep(signals) and bool(paused_step(signals))
+
+
 def paused_step(signals: Sequence[str]) -> str:
     """Returns the name of the step whose next try follows this sleep; empty for the handler's own sleep."""
     return signals[0].partition("/")[2]

@@ -34,6 +34,10 @@ def part(action: str) -> str:
     return current_context().wait(signal="packed") if action == "wait" else action
 
 
+def _raise(error: str) -> None:
+    raise {"KeyError": KeyError, "ConnectionError": ConnectionError}[error]("by")
+
+
 def act(actions: list[str]) -> None:
     context = current_context()
     for number, action in enumerate(actions):
@@ -64,6 +68,10 @@ def act(actions: list[str]) -> None:
                 context.sleep(60)
             case ["retry"]:
                 context.with_retry(RetryPolicy(initial_backoff=60)).step("parse", int, "x")
+            case ["call", error]:
+                context.step("call", _raise, error)
+            case ["throw", error]:
+                _raise(error)
             case ["lose"]:
                 context.step("large", lambda: "x" * (1 << 20))
             case ["leave"] if effects:

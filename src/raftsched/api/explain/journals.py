@@ -5,6 +5,7 @@ from shlex import quote
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
+from raftsched.model.phrases import NOT_UNDONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.state.queries.replay_preview import NEW_PAYLOAD, has_new_payload, preview_plain_replay
@@ -87,7 +88,8 @@ def _advice_on_start(execution: int, preview: PreviewReplayResponse) -> tuple[st
     remedy = (
         "To make that call again, begin the replay there; the command first lists the finished steps that it repeats"
     )
-    return f"{preview.warning}. {remedy}", f"dead-letter replay {execution} --from {quote(preview.suggested_entry)}"
+    command = f"dead-letter replay {execution} --from {quote(preview.suggested_entry)}"
+    return f"{preview.warning}. {remedy}. {NOT_UNDONE}", command
 
 
 def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:

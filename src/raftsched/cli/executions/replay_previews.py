@@ -11,7 +11,7 @@ from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
 from raftsched.client import ExecutionNotFound, NodeTooOld, NotDeadLetter, ReplayPreview, SyncClient
-from raftsched.model.phrases import counted
+from raftsched.model.phrases import NOT_UNDONE, counted
 
 
 def print_dry_run(connection: Connection, client: SyncClient, execution_ids: Sequence[int], from_entry: str) -> None:
@@ -79,3 +79,5 @@ def _lines(execution_id: int, preview: ReplayPreview, *, is_replayed: bool) -> I
     if preview.suggested_entry:
         advice = "If the replay fails too, replay that" if is_replayed else "To make that call again, replay it"
         yield f"{advice} with --from {quote(preview.suggested_entry)}"
+    if preview.finished_steps or preview.suggested_entry:
+        yield f"{NOT_UNDONE}."

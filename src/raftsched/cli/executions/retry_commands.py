@@ -24,8 +24,9 @@ _request_id_option = click.option(
 def retry_execution(connection: Connection, execution_id: int, namespace: str, request_id: str | None) -> None:
     """Start an execution's next attempt now.
 
-    The execution must be FAILED or SNOOZED. It keeps its id and its idempotency key, and gets no extra attempt. For a
-    dead letter, use `raftsched dead-letter replay`.
+    The execution must be FAILED or SNOOZED. It keeps its id and its idempotency key, and gets no extra attempt. In a
+    flow, this ends the pause before a step's next try, but no sleep or wait. For a dead letter, use
+    `raftsched dead-letter replay`.
 
     \b
     Examples:
@@ -46,7 +47,7 @@ def retry_job(
     """Start a job's waiting retries now.
 
     Each FAILED or SNOOZED execution of the job gets its next attempt at once. Unlike `job trigger`, the command adds no
-    execution.
+    execution. In a flow, it ends the pause before a step's next try, but no sleep or wait.
 
     \b
     Examples:

@@ -22,6 +22,7 @@ from raftsched.cli.printing.output import local_time
 from raftsched.cli.printing.responses import print_response
 from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import BulkKind, ExecutionState, Job, RaftschedError, SyncClient, Triggered
+from raftsched.model.sleeps import is_pause
 
 # `job trigger` checks this many of the job's newest executions for unfinished ones.
 _SCAN_LIMIT = 100
@@ -243,7 +244,8 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
         warn(f"the job's other executions could not be read: {error}")
         return
     others = [one for one in newest if one.state not in _ENDED and one.id < (started.execution_id or math.inf)]
-    if not started.skipped and (waiting := next((one for one in others if one.retry_time and not one.waiting), None)):
+    retrying = (one for one in others if one.retry_time and (not one.waiting or is_pause([one.waiting.signal])))
+    if not started.skipped and (waiting := next(retrying, None)):
         warn(
             f"execution {waiting.id} of this job still waits for its retry, so the work may be done twice. To run it"
             f" once, use `raftsched job retry` in place of a trigger, or `raftsched execution cancel {waiting.id}` now"

@@ -49,8 +49,8 @@ class ExecutionCalls(ClientPart):
     async def retry_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
         """Retries a FAILED or SNOOZED execution now instead of after its delay, and returns the execution.
 
-        The execution keeps its id and idempotency key, and gets no extra attempt. Raises NoRetryWaiting in any other
-        state, and ExecutionNotFound.
+        The execution keeps its id and idempotency key, and gets no extra attempt. In a flow, this ends the pause before
+        a step's next try, but no sleep or wait. Raises NoRetryWaiting in any other state, and ExecutionNotFound.
         """
         request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=self._request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.executions.RetryExecution, request)

@@ -11,10 +11,14 @@ import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 import { notice } from "../ui/layout.js";
+import { isSleep } from "../ui/status.js";
 import { showToast } from "../ui/toast.js";
 
 const ENTRIES_OFFERED = 100;
 const CONTINUES = "The replay continues the journal. It repeats no finished step, and no failure that was handled.";
+const NOT_UNDONE =
+  "The effects of forgotten steps are not undone. If one of them undid an earlier step, as a refund undoes a charge, " +
+  "begin at that earlier step.";
 
 /** @param {Api.Execution} run */
 export const isReplayable = ({ status, replayed_as, discarded }) =>
@@ -80,9 +84,8 @@ function starts({ execution_id, journal }, suggested) {
   /** @type {Record<string, string>} */
   const choices = { "": "Where it failed" };
   for (const { type, name, signals, position, repeat } of entries) {
-    const isSleep = signals[0]?.startsWith("raftsched.sleep");
     const label = type === "STEP" ? `Step ${name}` : `Wait for ${signals.join(" or ") || "children"}`;
-    if ((type === "STEP" && !repeat) || (type === "WAIT" && !isSleep)) {
+    if ((type === "STEP" && !repeat) || (type === "WAIT" && !isSleep(signals[0]))) {
       choices[`@${position}`] = `${position}. ${visible(label)}`;
     }
   }
@@ -100,6 +103,7 @@ function consequences({ finished_steps: steps, forgotten_entries: entries, forgo
       steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again.",
     ),
     steps.length > 0 && h("ul", { "aria-label": "Finished steps that can run again" }, list),
+    steps.length > 0 && notice("warn", NOT_UNDONE),
     signal && h("p", {}, `The signal “${visible(signal)}” is forgotten. Send it again after the replay.`),
     h("p", {}, `The journal loses ${entries === 1 ? "1 entry" : `${count(entries)} entries`}. This cannot be undone.`),
   ];

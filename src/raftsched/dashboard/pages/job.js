@@ -23,7 +23,7 @@ import { action } from "../ui/action.js";
 import { card, columns, empty, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { graphLink, hostsLink, jobName, scheduleName } from "../ui/names.js";
-import { badge } from "../ui/status.js";
+import { badge, hasEnded } from "../ui/status.js";
 import { showToast } from "../ui/toast.js";
 
 const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"];
@@ -87,18 +87,19 @@ function actions(job) {
   const isCompleted = status === "COMPLETED";
   const isPaused = isCompleted && !!job.pause_time;
   const hasPendingRuns = isCompleted && (isPaused || hasQueuedRun(job) || hasRunningBackfill(job));
-  // "Run now" would start a dead one-off from the beginning, and repeat its finished steps. The button waits for the
-  // newest execution, so that it cannot be pressed before that is known.
+  // "Run now" would start a dead one-off, or one with an unfinished flow, from the beginning, and repeat its finished
+  // steps. The button waits for the newest execution, so that it cannot be pressed before that is known.
   const execution_id = job.type !== "recurring" && job.last_execution_id;
   const last = execution_id ? read("GET /api/executions/{execution_id}", { execution_id }) : undefined;
   const dead = last?.data && isReplayable(last.data) ? last.data : undefined;
-  const mayBeDead = !!dead || (!!last && !last.data && !last.problem);
+  const isInFlow = !!last && [last.data, ...unfinished].some((run) => run?.journal?.entries && !hasEnded(run));
+  const mayRepeatSteps = !!dead || isInFlow || (!!last && !last.data && !last.problem);
   return [
     dead && status !== "CANCELLED" && replayAction(dead),
     retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
     unfinished.length === 1 && signalAction(unfinished[0]),
     status !== "CANCELLED" &&
-      !mayBeDead &&
+      !mayRepeatSteps &&
       !job.parent &&
       !job.key &&
       action("Run now", "TriggerJob", () => openTriggerDialog(job), {

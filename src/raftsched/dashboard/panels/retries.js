@@ -3,17 +3,19 @@
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { navigate } from "../lib/route.js";
+import { isPause } from "../ui/status.js";
 import { showToast } from "../ui/toast.js";
 
 // The search is repeated at most this often, because scanning a long history takes a node about 30 ms.
 const SEARCH_EVERY_MS = 3000;
 
 /**
- * Whether the execution waits only for a retry. A SNOOZED execution without an attempt is deferred by its job key.
+ * Whether the execution waits only for a retry, its own or a step's. A SNOOZED execution without an attempt is deferred
+ * by its job key.
  * @param {Api.Execution} run
  */
 export const isWaiting = ({ status, waiting, attempt }) =>
-  status === "FAILED" || (status === "SNOOZED" && !waiting && attempt > 0);
+  status === "FAILED" || (status === "SNOOZED" && (!waiting || isPause(waiting.signal)) && attempt > 0);
 
 /** @param {Api.Job} job */
 export const unfinishedExecutions = ({ job_id }) =>

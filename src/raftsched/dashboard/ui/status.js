@@ -90,6 +90,12 @@ export function badge(status) {
 export const isSleep = (signal) => signal?.split("/")[0] === "raftsched.sleep";
 
 /**
+ * Whether a wait for this signal is the pause before a step's next try.
+ * @param {string | undefined} signal
+ */
+export const isPause = (signal) => !!signal?.startsWith("raftsched.sleep/");
+
+/**
  * Returns the status to display for an execution. In the API, FAILED means that another attempt will follow.
  * @param {{status: string | null, attempt: number, waiting?: Api.Waiting | null}} execution
  */

@@ -1,13 +1,15 @@
-"""Applies RetryNow, which ends the backoff or snooze of executions and makes them ready at once."""
+"""Applies RetryNow, which ends the backoff, the snooze or a step's pause of executions, and makes them ready."""
 
 from collections.abc import Callable, Sequence
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Retried
+from raftsched.state.rules.children import waiting as child_waits
 from raftsched.state.rules.executions import retries, unfinished
 from raftsched.state.rules.executions.transitions import RETRY
 from raftsched.state.rules.executions.unfinished import Execution
@@ -52,6 +54,8 @@ def apply_retry_now(
     )
     for execution_key, execution_row in waiting:
         retries.leave_backoff(context, execution_key, execution_row)
+        if pause := _suspending_wait(context, execution_key, execution_row):
+            child_waits.end_pause(context, keys.unpack_id(execution_key), pause)
     executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
     make_ready(context, executions)
     if command.key:
@@ -84,10 +88,17 @@ def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
         if not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).has_key:
             return "earlier runs, because of its job's overlap policy"
         return "its scheduled time, or for another job with its job key"
+    if (wait := _suspending_wait(context, execution_key, execution_row)) is None:
+        return ""
+    if context.level < levels.STEPS_RETRIED_NOW or not sleeps.is_sleep(wait.signals):
+        return "its children or for a signal"
+    return "" if sleeps.is_pause(wait.signals) else "the end of a sleep"
+
+
+def _suspending_wait(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> families.Wait | None:
     _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     is_snoozed = execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED
-    is_suspended = is_snoozed and families.wait_under(context.writer, keys.unpack_id(execution_key), token) is not None
-    return "its children or for a signal" if is_suspended else ""
+    return families.wait_under(context.writer, keys.unpack_id(execution_key), token) if is_snoozed else None
 
 
 def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:

@@ -1,7 +1,9 @@
 """Says what the replay of a dead letter would do with its journal; see state/rules/children/replaying.py."""
 
+import re
+
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.model import levels
+from raftsched.model import levels, sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NotDeadLetter
 from raftsched.model.failure_groups import main_line
 from raftsched.model.retry import CHILD_FAILED_CLASS
@@ -26,6 +28,9 @@ from raftsched.v1.child_pb2 import (
 _RECENT_ENTRIES = 200
 _RECENT_BYTES = 16 << 20
 _FINISHED = (JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_RESULT_LOST)
+# Error classes that point to a wrong value, and those that point to something other than the journal's contents.
+_WRONG_VALUE = re.compile(r"(Key|Index|Lookup|Attribute|Type|Value|Range|Validation|Decode|Zod)Error$|InvalidField$")
+_OTHER_CAUSE = re.compile(r"Connect|Timeout|OSError|^raftsched\.(?!.*(InvalidField|PermanentError)$)")
 NEW_PAYLOAD = "its job's payload has changed, so a replay starts afresh, and repeats all its steps and children"
 
 
@@ -44,13 +49,16 @@ def preview_replay(view: View, execution: int, from_entry: str) -> PreviewReplay
     assert journal is not None, "a dead letter without a journal has no cut"
     entries = [stored.entry for stored in cut.forgotten]
     lost = _lost_result(view, journal)
+    warnings = [_lost_warning(lost)] if lost and lost.position < entries[0].position else []
+    if kept := [*dict.fromkeys(one.signal for one in entries if one.signal not in ("", entries[0].signal))]:
+        warnings.append(_kept_signals_warning(kept))
     return PreviewReplayResponse(
         finished_steps=[
             one.name for one in entries if one.type == JOURNAL_ENTRY_TYPE_STEP and one.outcome in _FINISHED
         ],
         forgotten_entries=len(entries),
         forgotten_signal=cut.signal.name if cut.signal else "",
-        warning=_lost_warning(lost) if lost and lost.position < entries[0].position else "",
+        warning="; ".join(warnings),
     )
 
 
@@ -88,13 +96,22 @@ def _lost_warning(step: JournalEntry) -> str:
     )
 
 
+def _kept_signals_warning(names: list[str]) -> str:
+    signals = f"the signal{'s' if len(names) > 1 else ''} " + ", ".join(f'"{name}"' for name in names)
+    return (
+        f"the replay keeps {signals}, so a forgotten wait gets the old value again at once, even if the steps before "
+        "it now have other results"
+    )
+
+
 def _obstacle(view: View, record: ExecutionRecord, journal: StoredJournal) -> tuple[JournalEntry, str] | None:
     """Returns the entry whose stored outcome a plain replay would get again, with a warning that says so."""
     if lost := _lost_result(view, journal):
         return lost, _lost_warning(lost)
-    if journals.unhandled(view, journal.id):
-        # The replay tries that call again.
-        return None
+    if unhandled := journals.unhandled(view, journal.id):
+        # The replay tries that call again, which helps unless the call works with a wrong value from the journal.
+        is_suspect = any(_WRONG_VALUE.search(stored.entry.error.error_class) for stored in unhandled)
+        return _possible_cause(record, _recent_calls(view, journal)) if is_suspect else None
     recent = _recent_calls(view, journal)
     attempts = [one for one in attempts_of(view, record) if not one.is_interrupted]
     error_class = attempts[-1].error_class if attempts else ""
@@ -105,7 +122,26 @@ def _obstacle(view: View, record: ExecutionRecord, journal: StoredJournal) -> tu
     if recent and recent[0].signal:
         got = f'the handler failed right after it got the signal "{recent[0].signal}"'
         return recent[0], f"{got}, and a plain replay gets the same value, so it fails again if that value is wrong"
-    return None
+    return None if _OTHER_CAUSE.search(error_class) else _possible_cause(record, recent)
+
+
+def _possible_cause(record: ExecutionRecord, recent: list[JournalEntry]) -> tuple[JournalEntry, str] | None:
+    """Returns the signal that the error names, or else the newest signal or handled failure, with a warning."""
+    if record.children and record.children.failed:
+        # A failed child is the likelier cause.
+        return None
+    suspects = [
+        one
+        for one in recent
+        if one.signal
+        or (one.handled and (one.type == JOURNAL_ENTRY_TYPE_STEP or one.signals) and not sleeps.is_sleep(one.signals))
+    ]
+    if not suspects:
+        return None
+    named = (one for one in suspects if one.signal and f"signal {one.signal!r}" in record.row.error)
+    entry = next(named, suspects[0])
+    cause = f'the value of the signal "{entry.signal}"' if entry.signal else f"the handled error of {_described(entry)}"
+    return entry, f"a possible cause is {cause}, which a plain replay gets again"
 
 
 def _recent_calls(view: View, journal: StoredJournal) -> list[JournalEntry]:

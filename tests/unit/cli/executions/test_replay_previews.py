@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.client import InvalidField, SignalConflict
+from raftsched.client import InvalidField, RetryPolicy, SignalConflict
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
 from tests.unit.cli.flows import cli, effects, repeated_by_replay, run, why
@@ -14,6 +14,7 @@ def test_a_stored_error_is_named_and_the_finished_steps_are_listed_first(cluster
     run(cluster, "step charge, compensate")
     advice = why("FAILED")
     assert 'only repeat the stored error of the step "fail"' in advice
+    assert "are not undone" in advice
     assert advice.endswith("dead-letter replay 1 --from fail")
     assert "--from fail" in cli.text("dead-letter", "replay", "1", "--dry-run")
     assert "stored error" in cli.run("dead-letter", "replay", "1").stderr
@@ -23,15 +24,42 @@ def test_a_stored_error_is_named_and_the_finished_steps_are_listed_first(cluster
     assert cli.document(*options, "--dry-run")["previews"][0]["finished_steps"] == ["undo"]
     unconfirmed = cli.run(*options)
     assert "  undo\n" in unconfirmed.stderr
+    assert "begin at that earlier step" in unconfirmed.stderr
     assert not cluster.client.get_execution(2).replayed_as
     assert repeated_by_replay(cluster, *options[2:], "--yes") == ["fail", "undo"]
     assert repeated_by_replay(cluster, *options[2:]) == []
     assert "from_entry" in cli.text("audit")
 
 
-def test_an_error_after_a_handled_one_gets_no_warning(cluster: LocalCluster) -> None:
-    run(cluster, "step fail, step invoice, raise")
-    assert not cluster.client.preview_replay(1).warning
+@pytest.mark.parametrize(
+    ("actions", "suggested"),
+    [
+        ("await ok, step fail, step invoice, raise", "fail"),
+        ("step fail, await ok, step release, raise", "ok"),
+        ("await ok, call KeyError", "ok"),
+        ("step fail, await ok, call ConnectionError", ""),
+        ("await ok, step a, throw ConnectionError", ""),
+        ("step a, sleep, call KeyError", ""),
+    ],
+)
+def test_a_possible_cause_is_named_unless_a_service_is_down(
+    cluster: LocalCluster, actions: str, suggested: str
+) -> None:
+    flows.strict.using(retry=RetryPolicy(max_attempts=1)).send(actions.split(", ")).signal("ok", "bad")
+    cluster.advance(100)
+    preview = cluster.client.preview_replay(1)
+    assert preview.suggested_entry == suggested
+    assert preview.warning.startswith("a possible cause") if suggested else not preview.warning
+
+
+def test_the_preview_names_the_signals_that_forgotten_waits_get_again(cluster: LocalCluster) -> None:
+    run(cluster, "step draft, await first, await second, raise")
+    for name in ("first", "second"):
+        cluster.client.signal(1, name, "yes")
+    cluster.run_until_idle()
+    assert 'keeps the signals "first", "second",' in cluster.client.preview_replay(1, from_entry="draft").warning
+    assert 'keeps the signal "second",' in cluster.client.preview_replay(1, from_entry="first").warning
+    assert not cluster.client.preview_replay(1, from_entry="second").warning
 
 
 def test_only_the_signal_of_the_named_wait_can_be_sent_again(cluster: LocalCluster) -> None:

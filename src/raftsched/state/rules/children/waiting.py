@@ -121,6 +121,17 @@ def _reopen_timeout(context: ApplyContext, execution: int, token: int) -> None:
                 journals.replace(context.writer, journal.id, stored)
 
 
+def end_pause(context: ApplyContext, execution: int, pause: Wait) -> None:
+    """Moves the end of the pause before a step's next try to now, so that the next run finds the pause over."""
+    family, journal = families.of_execution(context.writer, execution), journals.of_execution(context.writer, execution)
+    assert family is not None, "a wait belongs to a family"
+    end_ms = min(pause.deadline_ms, context.now_ms)
+    context.writer.put(context.tables.families, families.wait_key(family), pause._replace(deadline_ms=end_ms).pack())
+    if journal and (stored := journals.find(context.writer, journal.id, pause.identity)):
+        stored.entry.deadline.FromMilliseconds(end_ms)
+        journals.replace(context.writer, journal.id, stored)
+
+
 def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     """Wakes or ends the parent, if it is suspended and its wait is over."""
     context.writer.written_rows += _RECHECK_ROWS

@@ -6,14 +6,23 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForbids, KeyNotOwned
+from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForbids, KeyNotOwned, NoRetryWaiting
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import family_work
 from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.journal import list_entries
-from raftsched.state.results import Done, JobChanged, JournalAmended, KeyClaimed, Rejected, Replayed, WaitChecked
+from raftsched.state.results import (
+    Done,
+    JobChanged,
+    JournalAmended,
+    KeyClaimed,
+    Rejected,
+    Replayed,
+    Retried,
+    WaitChecked,
+)
 from raftsched.store import keys
 from raftsched.store.executions import families
 from raftsched.v1 import child_pb2
@@ -209,6 +218,22 @@ def test_a_replay_repeats_a_finished_sleep_only_below_level_8(node: Node, node_l
     flow.die()
     flow.replay()
     assert flow.check(signal=signal, timeout_ms=100) == (WAIT_OUTCOME_DONE if is_final else WAIT_OUTCOME_SUSPEND)
+
+
+@pytest.mark.parametrize("node_level", [levels.STEPS_RETRIED_NOW - 1, levels.STEPS_RETRIED_NOW])
+@pytest.mark.parametrize("signal", ["raftsched.sleep", "raftsched.sleep/card", "paid/card"])
+@pytest.mark.parametrize("by_job", [False, True])
+def test_a_retry_ends_only_the_pause_of_a_step(node: Node, node_level: int, signal: str, by_job: bool) -> None:
+    flow = Flow(node)
+    flow.suspend(signal=signal, timeout_ms=60_000)
+    retry = command_pb2.RetryNow(job=1) if by_job else command_pb2.RetryNow(execution=1)
+    if node_level < levels.STEPS_RETRIED_NOW or signal != "raftsched.sleep/card":
+        node.refused(NoRetryWaiting, retry)
+        return
+    node.want(Retried, retry)
+    flow.lease()
+    assert flow.check(signal=signal, timeout_ms=60_000) == WAIT_OUTCOME_DONE
+    assert flow.check(signal=signal, timeout_ms=60_000, repeat=1) == WAIT_OUTCOME_SUSPEND
 
 
 def test_a_handler_that_snoozes_after_a_timeout_sees_a_later_signal(node: Node) -> None:
