@@ -16,7 +16,6 @@ def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waits, "_MAX_WAIT_S", 60.0)
     monkeypatch.setattr(waits, "_RUN_TIMEOUT_SHARE", float("inf"))
     monkeypatch.setattr(stalls, "_MIN_CHECK_INTERVAL_S", 60.0)
-    monkeypatch.setattr(loop_watch, "_PROBE_TIMEOUT_S", 60.0)
 
 
 @pytest.fixture(scope="module")

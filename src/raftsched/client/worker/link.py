@@ -121,7 +121,7 @@ class Link:
         self._handlers = handlers
         # Whether the processes are a slot pool with its own credit (rule W51). It is never cleared.
         self._has_slot_pool = processes < self._slots and handlers.any_in_process
-        # What `_announce_new_handlers` last saw of the Hello's contents, and when `_reconnect` last ran.
+        # What `_announce_new_handlers` last saw of the Hello's contents, and when it last reconnected the streams.
         self._announced = (len(handlers), self.queues, self._has_slot_pool)
         self._reconnected_s = -_GOODBYE_TIMEOUT_S
         self._processes = processes
@@ -171,7 +171,7 @@ class Link:
         self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
         self._maintenance_task = self._start_task(self._maintain())
         self._loop_watch = LoopWatch(
-            self.pool, self._standby, session=lambda: self.session, lapse=self._lapse, resume=self._reconnect_unblocked
+            self.pool, self._standby, session=lambda: self.session, lapse=self._lapse, resume=self._unblocked
         )
 
     def resume(self, welcome: worker_pb2.Welcome, batches: Sequence[worker_pb2.LeaseBatch]) -> None:
@@ -365,8 +365,8 @@ class Link:
                     self._process_policy.leased(block.shortest_run_timeout_ms)
                 self._stalls.start()
                 self._waits.start()
-                # Checked only now that heartbeats list the token, because the standby may begin at any moment.
-                if self._standby.has_overlapped(stream.hello_s):
+                # Checked only now that heartbeats list the token, because a standby may disown it at any moment.
+                if block.token in self._standby.disowned:
                     self._release_prefetched()
         elif kind == "confirm":
             if message.confirm.retry:
@@ -397,7 +397,7 @@ class Link:
         if self._started:
             session.report_started(stream, self._started)
             self._started.clear()
-        if self._may_grant(session, stream) and not self._has_prefetched_enough(session, stream):
+        if self._may_grant(session) and not self._has_prefetched_enough(session, stream):
             self._grant(session, stream)
         session.ack_buffer.flush()
 
@@ -548,15 +548,14 @@ class Link:
             self._exchange_timer.cancel()
             self._exchange_timer = None
 
-    def _may_grant(self, session: Session, home: NodeStream) -> bool:
+    def _may_grant(self, session: Session) -> bool:
         buffer = session.ack_buffer
         takes_work = self._slots > 0 and not session.lapsed and not self._draining
-        takes_work = takes_work and not self._standby.has_overlapped(home.hello_s)
         return takes_work and not buffer.is_backed_up and buffer.unconfirmed <= _MAX_UNCONFIRMED
 
     def _credit_to_send(self, session: Session, home: NodeStream) -> int:
         """Returns how much credit the worker can grant, or 0 if that can wait for the next results."""
-        if not self._may_grant(session, home):
+        if not self._may_grant(session):
             return 0
         buffer, target = session.ack_buffer, self._target(session, home)
         if session.has_own_starts and buffer.pending and not buffer.is_ready and session.own_starts.is_expected:
@@ -661,22 +660,19 @@ class Link:
         self._has_slot_pool |= self._processes < self._slots and bool(self._handlers.process_names)
         if self._announced != (current := (len(self._handlers), self.queues, self._has_slot_pool)):
             self._announced = current
-            self._reconnect()
+            self._reconnected_s = time.monotonic()
+            # Withdraw the credit first, because a lease that is sent on a closing stream would never arrive.
+            self._withdraw_credit()
+            for stream in self._streams:
+                stream.half_close()
+            self._choose_home()
 
-    def _reconnect(self) -> None:
-        self._reconnected_s = time.monotonic()
-        # Withdraw the credit first, because a lease that is sent on a closing stream would never arrive.
+    def _unblocked(self, has_released: bool) -> None:
+        """Grants the credit anew after a standby, because the nodes lease nothing until a stream sends a message."""
+        if has_released:
+            self._stop_prefetching()
         self._withdraw_credit()
-        for stream in self._streams:
-            stream.half_close()
-            stream.note_response()
-        self._choose_home()
-
-    def _reconnect_unblocked(self) -> None:
-        """Replaces the streams that were not read during a standby, because their leases may have been released."""
-        self._stop_prefetching()
-        if not self._said_goodbye:
-            self._reconnect()
+        self._plan_exchange()
 
     def _standby_heartbeat(self, session: Session) -> worker_pb2.WorkerMessage:
         return session.new_heartbeat(draining=self._draining, warning=self.warning)
@@ -759,7 +755,10 @@ class Link:
         """Aborts each stream whose heartbeat is overdue although a later one on another stream was acknowledged."""
         for stream in self._streams:
             since_s = stream.heartbeat_pending_since_s
-            if since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:
+            if since_s is not None and self._standby.has_overlapped(since_s):
+                # The response may wait unread.
+                stream.note_response()
+            elif since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:
                 logger.warning("node %d is not responding", stream.node, extra={"node": stream.node})
                 stream.heartbeat_pending_since_s = None
                 self._set_suspect(stream, is_suspect=True)
@@ -780,7 +779,7 @@ class Link:
             async with asyncio.timeout(_CONFIRM_TIMEOUT_S):
                 await session.ack_buffer.wait_confirmed()
                 until_s = self._reconnected_s + _GOODBYE_TIMEOUT_S
-                while self._home is None and time.monotonic() < until_s:  # noqa: ASYNC110 - only after `_reconnect`
+                while self._home is None and time.monotonic() < until_s:  # noqa: ASYNC110 - only after a reconnect
                     await asyncio.sleep(_MIN_SLEEP_S)
         stream = self._choose_route(None)
         if stream is None or self.session is not session:

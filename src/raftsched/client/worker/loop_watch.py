@@ -3,6 +3,8 @@
 A blocked loop can neither renew the worker's session, nor release leases, nor stop handlers. For up to a minute, this
 module does that instead (rule W24). Then it lets the session expire, and stops the handlers that run in threads and
 processes before it does. It also logs where the loop is stuck.
+
+It acts as late as it can, because a loop that blocks again and again still does its work in the gaps.
 """
 
 import asyncio
@@ -27,8 +29,11 @@ logger = logging.getLogger(__name__)
 _MAX_BLOCKED_S = 60.0
 # The longest interval between two probes, and the polling interval after the handlers have been stopped.
 _CHECK_INTERVAL_S = 1.0
-# The loop counts as blocked if it ignores a probe for this long, or for less if the session's renewal is overdue.
-_PROBE_TIMEOUT_S = 2.0
+# A standby begins this long before the session would lapse, but by at most this fraction of the TTL.
+_STANDBY_LEAD_S = 2.0
+_MAX_LEAD_FRACTION = 0.4
+# Unstarted executions are released once the loop has been blocked for this fraction of the TTL.
+_RELEASE_FRACTION = 0.9
 # The loop always gets at least this long to respond, because the whole machine may have been paused.
 _MIN_PROBE_TIMEOUT_S = 0.5
 # Only the innermost frames are logged, because they are the most informative.
@@ -38,10 +43,12 @@ _MAX_FRAMES = 8
 class LoopWatch:
     """A daemon thread that probes the event loop, and runs a standby (standby.py) while the loop does not respond.
 
-    It schedules `resume` on the loop after each standby. If the loop is still blocked at `Session.stop_at_s`, which is
-    shortly before the session can expire, the thread stops the handlers in threads and processes. It also schedules
-    `lapse(session)`, which stops the remaining handlers once the loop is unblocked, and makes the attempt that blocked
-    the loop fail if it is leased to this worker again. Without `Session.stop_on_lapse`, no handler is stopped.
+    It schedules `resume(has_released)` on the loop after each standby.
+
+    If the loop is still blocked at `Session.stop_at_s`, which is shortly before the session can expire, the thread
+    stops the handlers in threads and processes. It also schedules `lapse(session)`, which stops the remaining handlers
+    once the loop is unblocked, and makes the attempt that blocked the loop fail if it is leased to this worker again.
+    Without `Session.stop_on_lapse`, no handler is stopped.
     """
 
     def __init__(
@@ -51,13 +58,15 @@ class LoopWatch:
         *,
         session: Callable[[], Session | None],
         lapse: Callable[[Session], None],
-        resume: Callable[[], None],
+        resume: Callable[[bool], None],
     ) -> None:
         self._pool = pool
         self._standby = standby
         self._session = session
         self._lapse = lapse
         self._resume = resume
+        # Whether the current standby has begun to release executions.
+        self._has_released = False
         self._loop = asyncio.get_running_loop()
         self._loop_thread = threading.get_ident()
         self._closed = threading.Event()
@@ -74,13 +83,14 @@ class LoopWatch:
             if session is None or session.lapsed:
                 wait_s = _CHECK_INTERVAL_S
                 continue
-            wait_s = min(session.welcome.session_ttl_ms / 1000 / 10, _CHECK_INTERVAL_S)
             try:
                 self._check(session)
             except RuntimeError:
                 if self._loop.is_closed():
                     return
                 logger.exception("cannot renew the session for the blocked event loop")
+            longest_s = min(session.welcome.session_ttl_ms / 1000 / 10, _CHECK_INTERVAL_S)
+            wait_s = min(max(_standby_due_s(session) - time.monotonic(), longest_s / 10), longest_s)
 
     def _check(self, session: Session) -> None:
         """Probes the event loop, and returns once it responds or the watch is closed."""
@@ -89,7 +99,7 @@ class LoopWatch:
         ttl_s = session.welcome.session_ttl_ms / 1000
         # In two waits, so that the loop still gets the second one after a pause of the whole process.
         last_s = min(_MIN_PROBE_TIMEOUT_S, ttl_s / 10)
-        first_s = min(_PROBE_TIMEOUT_S, session.renewed_s + ttl_s / 2 - probed_s) - last_s
+        first_s = _standby_due_s(session) - probed_s - last_s
         if responded.wait(max(first_s, 0)) or responded.wait(last_s):
             return
         blocker, min_wait_s = self._pool.attempt_on_loop(self._loop), _MIN_PROBE_TIMEOUT_S
@@ -97,22 +107,26 @@ class LoopWatch:
             # The loop may be stuck inside a logging call and hold the logging lock, so another thread logs.
             arguments = session, self._format_loop_stack()
             threading.Thread(target=_log_standby, args=arguments, name="raftsched-standby-log", daemon=True).start()
+            self._has_released = False
             try:
                 with self._standby.running():
-                    self._stand_by(session, responded, probed_s + _MAX_BLOCKED_S)
+                    self._stand_by(session, responded, probed_s + ttl_s * _RELEASE_FRACTION, probed_s + _MAX_BLOCKED_S)
             finally:
-                self._loop.call_soon_threadsafe(self._call_resume)
+                self._loop.call_soon_threadsafe(self._call_resume, self._has_released)
             min_wait_s = 0.0
         if not responded.wait(max(session.stop_at_s - time.monotonic(), min_wait_s)):
             self._give_up(session, responded, blocker)
 
-    def _call_resume(self) -> None:
+    def _call_resume(self, has_released: bool) -> None:
         if not self._closed.is_set():
-            self._resume()
+            self._resume(has_released)
 
-    def _stand_by(self, session: Session, responded: threading.Event, until_s: float) -> None:
-        """Renews the session until the loop responds, `until_s` has come, or the session is about to expire."""
-        releases = release_messages(self._pool.drop_unstarted_off_loop())
+    def _stand_by(self, session: Session, responded: threading.Event, release_s: float, until_s: float) -> None:
+        """Renews the session until the loop responds, `until_s` has come, or the session is about to expire.
+
+        From `release_s` on, it also releases the executions that have not started.
+        """
+        releases: list[worker_pb2.WorkerMessage] = []
         timed_out: set[Context] = set()
         renewed_s, first_until_s = session.renewed_s, time.monotonic() + session.heartbeat_timeout_s
         while not self._closed.is_set() and time.monotonic() < min(until_s, session.stop_at_s):
@@ -122,14 +136,18 @@ class LoopWatch:
             received = self._standby.poll(session)
             if not responded.is_set():
                 self._pool.enforce_timeouts_off_loop(self._loop, timed_out)
+                if not self._has_released and time.monotonic() >= release_s:
+                    self._has_released = True
+                    releases += release_messages(self._pool.drop_unstarted_off_loop())
+                    self._standby.hasten_heartbeat()
             if received is None:
                 continue
             stream, message = received
             if message.HasField("cancel_execution") and not message.cancel_execution.question:
                 self._obey(session, stream, message.cancel_execution, is_blocked=not responded.is_set())
-            elif message.HasField("renewed") and not responded.is_set():
+            elif message.HasField("renewed") and self._has_released and not responded.is_set():
                 # The loop sends `releases` again when it resumes, and any unlisted leases are named again.
-                if unread := [one for one in message.renewed.unlisted if one.token not in session.tokens()]:
+                if unread := [one for one in message.renewed.unlisted if self._standby.disown(session, one.token)]:
                     releases.append(worker_pb2.WorkerMessage(release=worker_pb2.Release(leases=unread)))
                 while releases:
                     stream.send(releases.pop())
@@ -172,6 +190,10 @@ class LoopWatch:
         frames = traceback.extract_stack(frame) if frame is not None else []
         own = [number for number, found in enumerate(frames) if found.filename == runners.__file__]
         return "".join(traceback.format_list(frames[own[-1] + 1 if own else 0 :][-_MAX_FRAMES:])).rstrip()
+
+
+def _standby_due_s(session: Session) -> float:
+    return session.stop_at_s - min(_STANDBY_LEAD_S, session.welcome.session_ttl_ms / 1000 * _MAX_LEAD_FRACTION)
 
 
 def _log_standby(session: Session, where: str) -> None:

@@ -26,6 +26,8 @@ from raftsched.v1 import worker_pb2
 logger = logging.getLogger(__name__)
 
 _POLL_INTERVAL_S = 0.05
+# The maximum number of fencing tokens in `Standby.disowned`. The oldest are forgotten.
+_MAX_DISOWNED = 65_536
 
 
 class StandbyStream:
@@ -71,7 +73,7 @@ class StandbyStream:
 
 
 class Standby:
-    """The standby streams, one for each address. Only the `LoopWatch` thread uses it, except for `has_overlapped`."""
+    """The standby streams, one for each address. Only the `LoopWatch` thread changes it."""
 
     def __init__(
         self,
@@ -94,15 +96,32 @@ class Standby:
         self._due_s = 0.0
         # When the latest standby ended. It is infinite while one lasts.
         self._ended_s = -math.inf
+        # The fencing tokens of leases that may have been released while they waited unread in the worker's usual
+        # streams. The event loop must start nothing under them.
+        self.disowned: dict[int, None] = {}
 
     @property
     def is_possible(self) -> bool:
         """gRPC's blocking API would hang gevent's hub, and the test kit's cluster has no network."""
         return not greenlets.under_gevent() and stand_in.current is None
 
-    def has_overlapped(self, hello_s: float) -> bool:
-        """Whether a connection from this time has existed during a standby. No lease from it may then be started."""
-        return hello_s < self._ended_s
+    def has_overlapped(self, since_s: float) -> bool:
+        """Whether there has been a standby since this time."""
+        return since_s < self._ended_s
+
+    def disown(self, session: Session, token: int) -> bool:
+        """Returns whether the lease is still unread, and may therefore be released.
+
+        The loop may resume at any moment. It first takes a lease and then looks at `disowned`, and this does the
+        reverse, so at least one of the two threads notices the other.
+        """
+        self.disowned[token] = None
+        if len(self.disowned) > _MAX_DISOWNED:
+            del self.disowned[next(iter(self.disowned))]
+        return token not in session.tokens()
+
+    def hasten_heartbeat(self) -> None:
+        self._due_s = 0.0
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:

@@ -111,8 +111,6 @@ class NodeStream:
         self.node = 0
         # The session that this connection has joined, or is trying to join.
         self.session: Session | None = None
-        # When this connection's Hello was sent, by the monotonic clock.
-        self.hello_s = 0.0
         # How many executions the worker has allowed the node to send on this connection, and how many have arrived.
         self.credit = StreamCredit()
         # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
@@ -344,7 +342,7 @@ class NodeStream:
             await self._hello(call)
 
     async def _hello(self, call: "_Call") -> None:
-        self.hello_s = hello_s = time.monotonic()
+        hello_s = time.monotonic()
         self.session = self._owner.session
         async with asyncio.timeout(_WELCOME_TIMEOUT_S):
             # Writing the Hello fails if the gRPC call broke while this stream waited for the `opening` lock. That error

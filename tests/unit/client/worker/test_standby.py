@@ -47,7 +47,7 @@ async def test_a_loop_that_the_application_blocks_beyond_the_ttl_loses_no_lease(
         late = client.create_spec(JobSpec("waits", queue="kept")).id
         may_end.set()
         until(lambda: time.monotonic() > began_s + 1.25 * TTL_S, "the TTL has passed")
-        assert last_run(client, late).state.name == "PENDING"
+        until(lambda: last_run(client, late).state.name == "PENDING", "the unread lease is released")
         return late
 
     async with serving(worker):
@@ -59,6 +59,30 @@ async def test_a_loop_that_the_application_blocks_beyond_the_ttl_loses_no_lease(
     assert sorted(runs) == sorted(jobs)
     assert [(last_run(client, job).attempt, last_run(client, job).lost_leases) for job in jobs] == [(1, 0)] * 3
     assert "in block_the_loop" in caplog.text
+
+
+async def test_a_short_standby_keeps_the_streams_and_the_unread_leases(
+    client: SyncClient, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A loop that blocks again and again has no time to replace them."""
+    monkeypatch.setattr(loop_watch, "_RELEASE_FRACTION", DEADLINE_S)
+    caplog.set_level("INFO", "raftsched.client.worker.link")
+    worker = Worker(client.addresses, queues=["short"], concurrency=8)
+    tokens: list[int] = []
+    worker.handler("notes")(lambda context: tokens.append(context.token))
+
+    def send() -> int:
+        return client.create_spec(JobSpec("notes", queue="short")).id
+
+    async with serving(worker):
+        await asyncio.to_thread(client.wait_result, send(), DEADLINE_S)
+        await asyncio.to_thread(until, lambda: worker._link._outstanding(), "the node has credit")
+        blocked_s, unread = time.monotonic(), send()
+        until(lambda: worker._link.session.renewed_s > blocked_s, "the standby renews the session")
+        await asyncio.to_thread(client.wait_result, unread, DEADLINE_S)
+        await asyncio.to_thread(client.wait_result, send(), DEADLINE_S)
+    assert len(tokens) == 3
+    assert caplog.text.count("connected to node") == 1
 
 
 async def test_the_executions_behind_a_blocking_handler_go_to_another_worker(client: SyncClient) -> None:
