@@ -168,3 +168,23 @@ async def test_a_dead_letter_says_if_its_retries_took_only_seconds(
         harness.core.fail(harness.lease_after(seconds=pause_s), permanent=is_permanent)
     remedy = (await why(harness, job, "FAILED")).remedy
     assert ("`retry` policy" in remedy) == ("Its 3 attempts took only 4s" in remedy) == is_quick
+
+
+@pytest.mark.parametrize(
+    ("settings", "names_app"),
+    [
+        ({}, True),
+        ({"start_deadline": 3_600}, True),
+        ({"start_deadline": 3_599}, False),
+        ({"at_most_once": True}, False),
+    ],
+)
+async def test_app_is_recommended_only_if_it_would_retry_longer(
+    harness: Harness, settings: dict[str, int], names_app: bool
+) -> None:
+    job = await harness.ready(retry=RetryPolicy(max_attempts=3), **settings)
+    for _ in range(3):
+        harness.core.fail(harness.lease_after(seconds=2), permanent=False)
+    remedy = (await why(harness, job, "FAILED")).remedy
+    assert "`retry` policy" in remedy
+    assert ("raftsched.App" in remedy) == names_app
