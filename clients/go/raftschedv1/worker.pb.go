@@ -2297,7 +2297,10 @@ type Heartbeat struct {
 	IsStalled bool `protobuf:"varint,4,opt,name=is_stalled,json=isStalled,proto3" json:"is_stalled,omitempty"`
 	// A fault of the worker's own configuration that an operator should fix, or empty. The cluster shows the first 300
 	// characters in its health. Since 0.7.0.
-	Warning       string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	// True if leases may wait unread in the worker's streams, because its event loop has just been blocked. This
+	// heartbeat then revokes no lease. Earlier nodes ignore it. Since 1.0.0.
+	HasUnread     bool `protobuf:"varint,6,opt,name=has_unread,json=hasUnread,proto3" json:"has_unread,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2365,6 +2368,13 @@ func (x *Heartbeat) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *Heartbeat) GetHasUnread() bool {
+	if x != nil {
+		return x.HasUnread
+	}
+	return false
 }
 
 // A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with
@@ -3726,7 +3736,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"is_granted\x18\x01 \x01(\bR\tisGranted\x12\x1b\n" +
 	"\thad_begun\x18\x02 \x01(\bR\bhadBegun\x12\x19\n" +
 	"\x05value\x18\x03 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\x9d\x01\n" +
+	"\x06_value\"\xbc\x01\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vheld_tokens\x18\x02 \x03(\x06R\n" +
@@ -3734,7 +3744,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bdraining\x18\x03 \x01(\bR\bdraining\x12\x1d\n" +
 	"\n" +
 	"is_stalled\x18\x04 \x01(\bR\tisStalled\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"a\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\x12\x1d\n" +
+	"\n" +
+	"has_unread\x18\x06 \x01(\bR\thasUnread\"a\n" +
 	"\aRenewed\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12:\n" +
 	"\bunlisted\x18\x02 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\bunlisted\"|\n" +

@@ -714,7 +714,8 @@ class WorkerStream:
             # If the renewal of the session failed otherwise, for example by a timeout, the worker gets no response. It
             # sends another heartbeat, or stops its handlers before its session can expire.
 
-        grant_timeout_ms = STANDBY_GRANT_TIMEOUT_MS if self._is_standby else self._settings.grant_timeout_ms
+        has_unread = self._is_standby or heartbeat.has_unread
+        grant_timeout_ms = STANDBY_GRANT_TIMEOUT_MS if has_unread else self._settings.grant_timeout_ms
         command = renew_command(self.session, heartbeat, grant_timeout_ms)
         renewal = command.renew.sessions[0]
         renewal.claims_starts, renewal.run_grace_ms = self._claims_starts, self._run_grace_ms

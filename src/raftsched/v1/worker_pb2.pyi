@@ -385,18 +385,20 @@ class StartOutcome(_message.Message):
     def __init__(self, is_granted: bool = ..., had_begun: bool = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("sequence", "held_tokens", "draining", "is_stalled", "warning")
+    __slots__ = ("sequence", "held_tokens", "draining", "is_stalled", "warning", "has_unread")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     IS_STALLED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNREAD_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     held_tokens: _containers.RepeatedScalarFieldContainer[int]
     draining: bool
     is_stalled: bool
     warning: str
-    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ..., is_stalled: bool = ..., warning: _Optional[str] = ...) -> None: ...
+    has_unread: bool
+    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ..., is_stalled: bool = ..., warning: _Optional[str] = ..., has_unread: bool = ...) -> None: ...
 
 class Renewed(_message.Message):
     __slots__ = ("sequence", "unlisted")

@@ -102,6 +102,7 @@ COMMENTS = {
     'raftsched.v1.Heartbeat.draining': 'True if the worker is finishing its running handlers and will then send Goodbye. The flag is only shown to operators.',
     'raftsched.v1.Heartbeat.is_stalled': "True while the worker's reports do not get through although its heartbeats do, and for two minutes after it has given some up. The cluster names the worker in its health, and prefers other workers. Since 0.7.0.",
     'raftsched.v1.Heartbeat.warning': "A fault of the worker's own configuration that an operator should fix, or empty. The cluster shows the first 300 characters in its health. Since 0.7.0.",
+    'raftsched.v1.Heartbeat.has_unread': "True if leases may wait unread in the worker's streams, because its event loop has just been blocked. This heartbeat then revokes no lease. Earlier nodes ignore it. Since 1.0.0.",
     'raftsched.v1.Renewed': 'A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with this sequence.',
     'raftsched.v1.Renewed.unlisted': "Only after a Hello with `is_standby`: the session's leases that the heartbeat did not list, up to 5,000 executions. Since 1.0.0.",
     'raftsched.v1.Ack.sequence': 'The node responds with a Confirm that has this sequence. It must ascend on a stream; Ack and Fail share one counter.',

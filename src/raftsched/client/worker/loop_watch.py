@@ -34,6 +34,9 @@ _STANDBY_LEAD_S = 2.0
 _MAX_LEAD_FRACTION = 0.4
 # Unstarted executions are released once the loop has been blocked for this fraction of the TTL.
 _RELEASE_FRACTION = 0.9
+# A node revokes a lease that is still unlisted after two heartbeat intervals. Once the loop has ignored a probe for
+# this many, its next heartbeat says that leases may be unread.
+_UNREAD_AFTER_INTERVALS = 1.5
 # The loop always gets at least this long to respond, because the whole machine may have been paused.
 _MIN_PROBE_TIMEOUT_S = 0.5
 # Only the innermost frames are logged, because they are the most informative.
@@ -100,8 +103,13 @@ class LoopWatch:
         # In two waits, so that the loop still gets the second one after a pause of the whole process.
         last_s = min(_MIN_PROBE_TIMEOUT_S, ttl_s / 10)
         first_s = _standby_due_s(session) - probed_s - last_s
+        if first_s > (unread_s := session.heartbeat_interval_s * _UNREAD_AFTER_INTERVALS):
+            if responded.wait(unread_s):
+                return
+            session.blocked_s, first_s = time.monotonic(), first_s - unread_s
         if responded.wait(max(first_s, 0)) or responded.wait(last_s):
             return
+        session.blocked_s = time.monotonic()
         blocker, min_wait_s = self._pool.attempt_on_loop(self._loop), _MIN_PROBE_TIMEOUT_S
         if self._standby.is_possible and time.monotonic() < session.stop_at_s:
             # The loop may be stuck inside a logging call and hold the logging lock, so another thread logs.

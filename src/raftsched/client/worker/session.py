@@ -68,8 +68,8 @@ class Session:
     leases outlast a lapse. Runs that start at most once always do, each for its grace time.
 
     Only the event loop changes a session, except that the `LoopWatch` thread calls `new_heartbeat` and advances
-    `renewed_s` while the loop is blocked. All points in time, including `opened_s` (when the Hello was sent), come from
-    the monotonic clock.
+    `renewed_s` and `blocked_s` while the loop is blocked. All points in time, including `opened_s` (when the Hello was
+    sent), come from the monotonic clock.
 
     Invariant: `renewed_s` is when a renewal was sent, not when it was acknowledged. The cluster starts the TTL later
     than that, so `stop_at_s` comes before the expiry on the cluster.
@@ -106,6 +106,9 @@ class Session:
         self._ttl_s = welcome.session_ttl_ms / 1000
         # When the newest acknowledged heartbeat was sent. A system suspend moves this time back by its duration.
         self.renewed_s = opened_s
+        # When the event loop was last found blocked for long, and when the newest heartbeat was sent whose response the
+        # loop has read. While the latter is earlier, leases may wait unread.
+        self.blocked_s, self._read_s = -math.inf, opened_s
         # Whether the session may have expired.
         self.lapsed = False
         # Whether a lapse has ever stopped a handler. Its execution has begun, and no outcome is reported for it.
@@ -189,6 +192,7 @@ class Session:
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
             del self._heartbeats[number]
         message = self.new_heartbeat(draining=draining, warning=warning, arriving=arriving)
+        message.heartbeat.has_unread = self._read_s < self.blocked_s and not self.lapsed
         self._heartbeat_sequence = message.heartbeat.sequence
         self._heartbeat_s = self._heartbeats[self._heartbeat_sequence] = now_s
         route.send(message)
@@ -213,7 +217,7 @@ class Session:
             del self._heartbeats[older]
         # A longer gap was an outage, in which no report could get through.
         self.ack_buffer.on_renewed(min(max(sent_s - self.renewed_s, 0), 2 * self.heartbeat_interval_s))
-        self.renewed_s = max(self.renewed_s, sent_s)
+        self.renewed_s, self._read_s = max(self.renewed_s, sent_s), sent_s
         self._renewal_s = min(time.monotonic() - sent_s, self.heartbeat_interval_s / 10)
         self._unconfirmed_releases = [
             entry for entry in self._unconfirmed_releases if entry[0] is not route or entry[1] >= sequence

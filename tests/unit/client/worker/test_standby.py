@@ -77,11 +77,15 @@ async def test_a_short_standby_keeps_the_streams_and_the_unread_leases(
     async with serving(worker):
         await asyncio.to_thread(client.wait_result, send(), DEADLINE_S)
         await asyncio.to_thread(until, lambda: worker._link._outstanding(), "the node has credit")
-        blocked_s, unread = time.monotonic(), send()
-        until(lambda: worker._link.session.renewed_s > blocked_s, "the standby renews the session")
-        await asyncio.to_thread(client.wait_result, unread, DEADLINE_S)
+        jobs = [send() for _ in range(6)]
+        # The node revokes an unlisted lease after two heartbeat intervals.
+        overdue_s = time.monotonic() + 2 * worker._link.session.heartbeat_interval_s
+        until(lambda: worker._link.session.renewed_s > overdue_s, "the standby renews the session")
+        for job in jobs:
+            await asyncio.to_thread(client.wait_result, job, DEADLINE_S)
         await asyncio.to_thread(client.wait_result, send(), DEADLINE_S)
-    assert len(tokens) == 3
+    assert len(tokens) == 8
+    assert {last_run(client, job).lost_leases for job in jobs} == {0}
     assert caplog.text.count("connected to node") == 1
 
 
