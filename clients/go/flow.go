@@ -85,6 +85,8 @@ type call struct {
 	overlaps bool
 	// nested means that a step's function or a spawn's sequence has made the call, on its own goroutine.
 	nested bool
+	// isLastTry means that a strict handler's step has failed, and its retry policy allows no further try.
+	isLastTry bool
 }
 
 func (e *Execution) ensureFlow() *flow {
@@ -256,7 +258,7 @@ func (f *flow) begin(id callID) (*call, error) {
 		f.repeats[first]++
 	}
 	overlaps := f.hasStepOrSpawn()
-	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload)}
+	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload), false}
 	if _, found := recordedPause(c.entry); found {
 		f.pausing = c
 	}
@@ -401,6 +403,9 @@ func (f *flow) conclude(err error) error {
 			if _, unsent := f.amend(context.WithoutCancel(f.e.ctx), request); unsent != nil {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
 			}
+		}
+		if failures.comesFromLastTry(err, reopenedSteps) && !f.e.isSnooze(err) {
+			err = Permanent(err)
 		}
 		if step := failures.finalSource(err, reopenedSteps); step != "" && f.e.strict {
 			err = f.finalError(err, step)

@@ -93,6 +93,8 @@ type errorDetails struct {
 	// PauseMs is set if another try of the step follows the failure, after a sleep of this length (J14). Its key has no
 	// prefix, because the Python SDK uses the same one.
 	PauseMs *int64 `json:"pause_ms,omitempty"`
+	// LastTry stores call.isLastTry, under the key that the other SDKs use.
+	LastTry bool `json:"last_try,omitempty"`
 }
 
 type errorPart struct {
@@ -129,13 +131,13 @@ func recordPausedError(err error, pause time.Duration, tokens *tokenSource) *pb.
 	return &pb.StepError{Message: failure.Error, ErrorClass: failure.ErrorClass, Details: details}
 }
 
-func recordError(err error, panicked bool, tokens *tokenSource) *pb.StepError {
+func recordError(err error, panicked, isLastTry bool, tokens *tokenSource) *pb.StepError {
 	failure, annotations, tree := failureOf(err, tokens), &pb.Failure{}, errorTree{tokens: tokens}
 	describe(err, annotations)
 	tree.add(err)
 	details := errorDetails{
 		Parts: tree.parts, HasClass: annotations.ErrorClass != "", Types: failure.ErrorBases,
-		Permanent: failure.Permanent, RetryAfterMs: failure.RetryAfterMs, Panicked: panicked,
+		Permanent: failure.Permanent, RetryAfterMs: failure.RetryAfterMs, Panicked: panicked, LastTry: isLastTry,
 	}
 	if !details.HasClass {
 		details.Types = slices.Insert(details.Types, 0, failure.ErrorClass)

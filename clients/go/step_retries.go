@@ -28,7 +28,7 @@ var errAbandoned = errors.New("the handler has returned, so the step gets no fur
 // steps, inside another step and with [AtMostOnce], the call blocks during the pause instead, and keeps its slot.
 //
 // An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try. A panic
-// counts as an error of the class "panic". The last try's error is [Permanent], so the job's policy adds no tries.
+// counts as an error of the class "panic". If the handler returns the last try's error, the job's policy adds no tries.
 //
 // No try begins after ctx has ended or the handler has returned. To limit the time of each try, derive a context
 // inside work.
@@ -121,6 +121,10 @@ func (c *call) tryUnderClaim(ctx context.Context, t *tries, work func() (any, er
 				"try", t.failed, "pause", pause, "error", failure.Error)
 		}
 		switch {
+		case !goesOn && e.strict:
+			// Whether the error is permanent depends on the handler's later calls; see comesFromLastTry.
+			c.isLastTry = true
+			return nil, c.fail(err, false)
 		case !goesOn:
 			return nil, c.fail(Permanent(err), false)
 		case c.hasReturned():

@@ -266,3 +266,17 @@ func TestAStrictHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
 		equal(t, failure.ErrorClass, "bank.Down")
 	}
 }
+
+func TestAFailedCompensationIsRetriedAlthoughItWrapsALastTrysError(t *testing.T) {
+	for _, undone := range []bool{false, true} {
+		d := &deployments{isStrict: true}
+		d.attempt(t.Context(), func() error {
+			err := d.retry("card", alwaysDown, Retry(1, 0))
+			if undone {
+				return cmp.Or(d.do("undo", nil), err)
+			}
+			return d.do("undo", fmt.Errorf("undo: %w", err))
+		})
+		equal(t, d.Failure().Permanent, undone)
+	}
+}

@@ -101,7 +101,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 	}
 	stored, err := encodeResult(value, e.stepLimit())
 	if err != nil {
-		record := recordError(err, false, e.client.config.tokens)
+		record := recordError(err, false, false, e.client.config.tokens)
 		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
 	}
 	return stored.bytes, c.complete(stored.bytes, c.stepCall(nil, false))
@@ -116,6 +116,7 @@ func (c *call) recall() ([]byte, error) {
 	if c.entry.Outcome == entryResultLost {
 		return nil, c.end(c.resultLost(err))
 	}
+	c.isLastTry = err.details.LastTry
 	c.noteStepError(err)
 	if err.details.Panicked {
 		panic(err)
@@ -141,7 +142,7 @@ func (c *call) fail(err error, panicked bool) error {
 	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) || errors.Is(err, errAbandoned) {
 		return err
 	}
-	record := recordError(err, panicked, tokens)
+	record := recordError(err, panicked, c.isLastTry, tokens)
 	if err := c.complete(nil, c.stepCall(record, false)); err != nil {
 		return err
 	}
@@ -155,6 +156,7 @@ func (c *call) fail(err error, panicked bool) error {
 
 func (c *call) noteStepError(err error) {
 	outcome := callOutcome{step: c.id.name, err: err, concurrent: c.isConcurrent(), remembered: isSettled(c.entry)}
+	outcome.isLastTry = c.isLastTry
 	c.locked(func() {
 		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
 		if added := c.failures.add(outcome); !c.nested {

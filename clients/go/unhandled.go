@@ -35,6 +35,8 @@ type callOutcome struct {
 	err   error
 	// remembered means that the error has come from the journal.
 	concurrent, remembered bool
+	// isLastTry is call.isLastTry, from this run or from the journal.
+	isLastTry bool
 	// calls is runFailures.calls at the time of the outcome.
 	calls int
 }
@@ -106,6 +108,26 @@ func (r *runFailures) finalSource(err error, reopenedSteps []string) (step strin
 		}
 	}
 	return step
+}
+
+// comesFromLastTry reports whether the job's policy must not retry this error (J14). It may if the last try's error is
+// final, and the next run calls another failed step again, such as a compensation.
+func (r *runFailures) comesFromLastTry(err error, reopenedSteps []string) bool {
+	sources := map[int]bool{}
+	r.findSources(err, sources)
+	found, retriesAnother := false, false
+	for i, outcome := range r.outcomes {
+		isCalledAgain := outcome.step != "" && !outcome.isFinal(r.calls, reopenedSteps)
+		if !outcome.isLastTry {
+			retriesAnother = retriesAnother || isCalledAgain
+		} else if sources[i] {
+			if isCalledAgain {
+				return true
+			}
+			found = true
+		}
+	}
+	return found && !retriesAnother
 }
 
 // isFinal reports whether every later run gets this failure again, once the run has made that many calls.

@@ -91,6 +91,17 @@ async def test_the_jobs_policy_adds_no_tries_and_a_replay_adds_one(world: World,
 
 
 @rule("J14")
+async def test_a_compensation_is_retried_after_a_last_try(world: World, interpreter: list[str]) -> None:
+    dropped = block("try", step("refund"), any=True, otherwise=[])
+    async with world.worker(interpreter):
+        for handler, refund in (("strict", step("refund")), ("strict", dropped), ("plain", step("refund"))):
+            undone = block("undo", retried("card", 1), otherwise=[refund])
+            flow = await world.start(handler, undone, card=["declined"], refund=["down"])
+            assert "declined" in (await flow.dead_letter()).error
+            assert flow.asked == ["card", "refund", "refund"]
+
+
+@rule("J14")
 async def test_the_journal_decides_about_earlier_tries(world: World, interpreter: list[str]) -> None:
     def pay(card: dict[str, object]) -> list[dict[str, object]]:
         return [block("try", card, otherwise=[step("invoice")]), wait("go")]

@@ -208,3 +208,22 @@ def test_a_test_gets_a_final_error_itself(app: Worker, cluster: LocalCluster) ->
         cluster.run_until_idle()
     (letter,) = cluster.client.dead_letters()
     assert (letter.execution.attempt, letter.execution.error_class) == (1, "ConnectionError")
+
+
+def test_a_failed_compensation_is_retried_although_it_wraps_a_last_trys_error(cluster: LocalCluster) -> None:
+    card, refunds = Service(cluster, *[OSError()] * 9), list[OSError]()
+
+    def undo(cause: OSError) -> None:
+        refunds.append(cause)
+        if len(refunds) == 1:
+            raise RuntimeError("no refund") from cause
+
+    def flow(ctx: Context) -> None:
+        try:
+            ctx.with_retry(THRICE).step("card", card.call)
+        except OSError as error:
+            ctx.step("refund", undo, error)
+            raise
+
+    ended = finish(cluster, flow, retry=RetryPolicy(max_attempts=5))
+    assert (ended.error_class, len(card.calls_s), len(refunds)) == ("OSError", 3, 2)

@@ -62,6 +62,9 @@ class Failures:
     def add_exhausted(self, error: BaseException, call: Identity) -> None:
         self._exhausted[id(error)] = error, call
 
+    def is_exhausted(self, error: BaseException, call: Identity) -> bool:
+        return id(error) in self._exhausted and self._exhausted[id(error)][1] == call
+
     def add_child(self, error: BaseException, spawn: int) -> None:
         self._raised[id(error)] = _Failure(error, self.calls, spawn=spawn)
 
@@ -111,17 +114,20 @@ class Failures:
 
     def why_final(self, error: BaseException, reopened_steps: set[str]) -> str | None:
         """Says why the job's policy must not retry a handler that ends with this error, if it must not (J14, J15)."""
-        for cause in _causes(error, set()):
-            if cause in self._exhausted:
-                return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
 
         def is_final(one: _Failure) -> bool:
             return one.step not in reopened_steps and (one.is_remembered or one.calls < self.calls)
 
-        sources = self._sources(error) if self._is_strict else []
         # A retry is of use if it calls any failed step again, such as a fallback whose error the handler has dropped.
-        others = (one for one in self._latest.values() if one.step)
-        if sources and all(one.step and is_final(one) for one in (*sources, *others)):
+        called_again = [one for one in self._latest.values() if one.step and not is_final(one)]
+        retries_another = self._is_strict and any(id(one.error) not in self._exhausted for one in called_again)
+        for cause in _causes(error, set()):
+            is_stored = cause in self._raised and is_final(self._raised[cause])
+            if cause in self._exhausted and not (is_stored and retries_another):
+                return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
+
+        sources = self._sources(error) if self._is_strict else []
+        if sources and not called_again and all(one.step and is_final(one) for one in sources):
             return (
                 f"this error of the step {sources[0].step!r} is final, because the handler went on after it; give the"
                 " step a retry policy, with ctx.with_retry(policy).step(...), to retry it before the handler sees its"

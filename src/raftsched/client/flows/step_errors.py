@@ -34,17 +34,17 @@ _PARTIAL = b'{"partial":true'
 _SECRET_HEADER = re.compile("cookie|auth|token|secret|key|session", re.IGNORECASE)
 
 
-def stored_error(error: BaseException, pause_ms: int | None = None) -> StepError:
-    """`pause_ms` says that the step is tried again after that time (J14)."""
+def stored_error(error: BaseException, pause_ms: int | None = None, *, is_last_try: bool = False) -> StepError:
+    """`pause_ms` is the time until the step's next try. `is_last_try` says that its policy allows no more (J14)."""
     if isinstance(error, asyncio.CancelledError):
         return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
     stored = StepError(message=truncate(_text(error)), error_class=class_names(error)[0])
-    pause = {} if pause_ms is None else {"pause_ms": pause_ms}
-    if pause:
-        stored.details = to_compact_json(pause).encode()
+    verdict = {"last_try": True} if is_last_try else {} if pause_ms is None else {"pause_ms": pause_ms}
+    if verdict:
+        stored.details = to_compact_json(verdict).encode()
     for limit_bytes in _PART_LIMITS_BYTES:
         records = (writer := _Writer(limit_bytes)).records(error)
-        details = to_compact_json({"partial": writer.is_partial, "python": records, **pause}).encode(errors="replace")
+        details = to_compact_json({"partial": writer.is_partial, "python": records, **verdict}).encode(errors="replace")
         if len(details) <= _MAX_DETAILS_BYTES:
             stored.details = details
             break
@@ -66,6 +66,13 @@ def stored_pause_ms(stored: StepError) -> int | None:
         if b'"pause_ms"' in stored.details and type(pause_ms := json.loads(stored.details).get("pause_ms")) is int:
             return pause_ms
     return None
+
+
+def was_last_try(stored: StepError) -> bool:
+    """Whether the step's retry policy has allowed no further try after this error."""
+    with _Optional("its verdict"):
+        return b'"last_try"' in stored.details and json.loads(stored.details).get("last_try") is True
+    return False
 
 
 def is_partial(stored: StepError) -> bool:

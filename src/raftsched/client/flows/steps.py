@@ -21,7 +21,14 @@ from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, transactions
 from raftsched.client.flows.journal import STEP, Identity
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
-from raftsched.client.flows.step_errors import INTERRUPTED, is_partial, rebuilt_error, stored_error, stored_pause_ms
+from raftsched.client.flows.step_errors import (
+    INTERRUPTED,
+    is_partial,
+    rebuilt_error,
+    stored_error,
+    stored_pause_ms,
+    was_last_try,
+)
 from raftsched.client.flows.step_retries import StepPolicy
 from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.failure_reports import PlainFailure, report_of
@@ -157,7 +164,7 @@ class _Step:
             raise rebuilt_error(entry.error)
         except BaseException as error:
             self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True)
-            if self._failures:
+            if was_last_try(entry.error):
                 self._run.failures.add_exhausted(error, self._identity)
             raise
 
@@ -306,7 +313,8 @@ class _Step:
             return
         if run.has_journal and not self._is_over:
             self._operation.has_failed = True
-            await self._ask(self._completion(b"", error=stored_error(error)))
+            stored = stored_error(error, is_last_try=run.failures.is_exhausted(error, self._identity))
+            await self._ask(self._completion(b"", error=stored))
             self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)
 
     def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
