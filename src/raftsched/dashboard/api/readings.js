@@ -24,6 +24,7 @@ import { isUserKnown, mayCall } from "./rights.js";
 /**
  * @typedef {object} Options
  * @property {number} [everyMs] the minimum time between two refreshes
+ * @property {boolean} [once] keep the first response for as long as a view reads it
  * @property {number} [pages] the maximum number of pages to fetch in order to fill the request's `limit`
  * @property {boolean} [all] also fetch the pages beyond the `limit`
  * @property {boolean} [typed] the request changes as the user types: debounce it, and keep showing the old response
@@ -111,7 +112,7 @@ export async function refresh(isDraining) {
   const due = [...entries.values()].filter(({ data, loading, stopped, readMs, pages, options }) => {
     const rows = isDraining ? Math.min(data?.items?.length ?? 0, MAX_COUNTED_ROWS) : 0;
     const cooldownMs = Math.max((pages - 1) * COOLDOWN_PER_PAGE_MS, rows * COOLDOWN_PER_ROW_MS, options.everyMs ?? 0);
-    return !loading && !stopped && Date.now() - readMs >= cooldownMs;
+    return !loading && !stopped && !(options.once && data) && Date.now() - readMs >= cooldownMs;
   });
   // Searches and calls to individual members are not awaited, so that neither can delay the other responses.
   /** @param {Entry} entry */
@@ -127,6 +128,7 @@ export async function refresh(isDraining) {
  */
 export function reload(minIndex) {
   for (const entry of entries.values()) {
+    if (entry.options.once && entry.data) continue;
     const readsReplicatedState = entry.endpoint.startsWith("GET") && entry.data && "index" in entry.data;
     load(entry, { minIndex: readsReplicatedState ? minIndex : undefined }).then(redraw);
   }

@@ -43,9 +43,10 @@ function openReplayDialog(run) {
   const { execution_id } = run;
   const form = { from_entry: "" };
   const chosen = () => form.from_entry || undefined;
+  // A preview is read once, because it is refused as soon as the dead letter is replayed.
   /** @param {string} [from_entry] */
   const preview = (from_entry) =>
-    read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry });
+    read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry }, { once: true });
   /** @param {string} name */
   function choose(name) {
     form.from_entry = name;
