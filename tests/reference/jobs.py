@@ -45,6 +45,8 @@ class Backfill:
 
 # The signal that a sleep waits for. Nobody can send it.
 SLEEP = "raftsched.sleep"
+# That of the pause before a step's next try, which a retry ends.
+PAUSE = f"{SLEEP}/ship"
 
 
 class Wait(NamedTuple):
@@ -63,7 +65,7 @@ class Wait(NamedTuple):
 
     @property
     def is_sleep(self) -> bool:
-        return self.signal == SLEEP
+        return self.signal in (SLEEP, PAUSE)
 
     @property
     def identity(self) -> "Identity":

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from raftsched.client import JobSpec, Parent, Waiting
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import child_pb2, dedup_pb2
-from tests.reference.jobs import ENDS, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
+from tests.reference.jobs import ENDS, PAUSE, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
 from tests.reference.specs import Specs, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
@@ -88,7 +88,7 @@ def wait(world: World, step: Step, parent: Execution) -> None:
         drawn = Wait(rng.randrange(through or 1), through, fail_fast=rng.random() < 0.4)
     timeout_ms = rng.choice((None, None, None, 0, 30_000, 100_000))
     if drawn.signals == ("sent",) and timeout_ms is not None and parent.strict is not None:
-        drawn = drawn._replace(signal=SLEEP)
+        drawn = drawn._replace(signal=PAUSE if timeout_ms == 100_000 else SLEEP)
     identity = family.resolved(drawn).identity
     timeout_ms = family.timeouts_ms.setdefault(identity, timeout_ms)
     timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
@@ -232,9 +232,15 @@ def send_signal(world: World, step: Step) -> None:
 
 
 def misuse_tree(world: World, step: Step) -> None:
-    """Makes a call that must be refused."""
+    """Makes a call that must be refused. The retry of a suspended execution is accepted only in a step's pause."""
     client, calls = world.clients[step.namespace], {}
     jobs = [job for job in world.model.present() if job.spec.namespace == step.namespace]
+    suspended = [one for job in jobs for one in job.unfinished if one.state == "SUSPENDED"]
+    if paused := next((one for one in suspended if one.family.wait.signal == PAUSE), None):
+        step.text, step.rule = f"retry {paused.id} in its pause", JOURNAL_RULE
+        expect(attempt(client.retry_execution, paused.id), True, JOURNAL_RULE)
+        world.model.end_pause(paused)
+        return
     if children := [job for job in jobs if job.is_needed]:
         child = step.rng.choice(children)
         calls[f"depend on {child}"] = client.create_spec, JobSpec("mail", depends_on=[child.id])

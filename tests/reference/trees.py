@@ -108,6 +108,11 @@ class Trees(Journals):
 
     # --- calls of users ---
 
+    def end_pause(self, execution: Execution) -> None:
+        family = execution.family
+        family.journal[family.wait.identity].deadline_ms = self.now_ms
+        execution.state = "WAITING"
+
     def signal(self, job: Job, execution: Execution | None, name: str, value: bytes) -> bool | None:
         """Returns whether the signal is new, or None if it must be refused."""
         if name == SLEEP:
