@@ -56,7 +56,7 @@ type ExecutionServiceClient interface {
 	CancelExecution(ctx context.Context, in *CancelExecutionRequest, opts ...grpc.CallOption) (*CancelExecutionResponse, error)
 	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
 	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-	// Needs cluster level 3.
+	// Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
 	RetryExecution(ctx context.Context, in *RetryExecutionRequest, opts ...grpc.CallOption) (*RetryExecutionResponse, error)
 	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*RetryJobResponse, error)
@@ -253,7 +253,7 @@ type ExecutionServiceServer interface {
 	CancelExecution(context.Context, *CancelExecutionRequest) (*CancelExecutionResponse, error)
 	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
 	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-	// Needs cluster level 3.
+	// Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
 	RetryExecution(context.Context, *RetryExecutionRequest) (*RetryExecutionResponse, error)
 	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
 	RetryJob(context.Context, *RetryJobRequest) (*RetryJobResponse, error)

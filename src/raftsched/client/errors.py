@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import grpc.aio
 
 # The latest release that added API methods.
-_NEWEST_CALLS = "0.7.0"
+_NEWEST_CALLS = "1.0.0"
 # How nodes before 0.5.0 refuse a large payload, and a request with one.
 _EARLIER_SIZE_LIMITS = ("at most 262,144 are", "at most 1048576 are")
 _LARGE_PAYLOADS = " (a payload above 256 KiB needs raftsched 0.5.0 or later on the nodes)"

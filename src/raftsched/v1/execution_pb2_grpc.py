@@ -152,7 +152,7 @@ class ExecutionServiceServicer(object):
     def RetryExecution(self, request, context):
         """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
         with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-        Needs cluster level 3.
+        Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -51,7 +51,7 @@ class ExecutionServiceStub:
     RetryExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]
     """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
     with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-    Needs cluster level 3.
+    Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
     """
     RetryJob: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]
     """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
@@ -107,7 +107,7 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     RetryExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]  # type: ignore[assignment]
     """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
     with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-    Needs cluster level 3.
+    Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
     """
     RetryJob: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]  # type: ignore[assignment]
     """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
@@ -196,7 +196,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.RetryExecutionResponse, _abc.Awaitable[_execution_pb2.RetryExecutionResponse]]:
         """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
         with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-        Needs cluster level 3.
+        Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
         """
 
     @_abc_1.abstractmethod
