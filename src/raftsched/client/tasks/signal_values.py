@@ -20,7 +20,8 @@ def encode_typed(value: object) -> JsonResult:
     try:
         encoded = _codec(_annotation_of(value)).encode_arguments((value,), {})
     except InvalidField as error:
-        raise InvalidField(error.message, field="value") from None
+        advice = "A signal has no annotation, so put values of different types into a dataclass or a model"
+        raise InvalidField(f"{error.message}. {advice}", field="value") from None
     except RecursionError:
         raise InvalidField("contains itself, or is nested too deeply", field="value") from None
     return JsonResult(encoded[len(_BEFORE) : -len(_AFTER)])

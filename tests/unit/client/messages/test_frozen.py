@@ -88,7 +88,8 @@ def test_importing_the_sdk_compiles_the_methods_of_few_classes() -> None:
     program = """if True:
         import dataclasses, inspect
         from raftsched import client
-        kinds = [kind for name in client.__all__ if dataclasses.is_dataclass(kind := getattr(client, name))]
+        exported = [getattr(client, name) for name in client.__all__]
+        kinds = [kind for kind in exported if inspect.isclass(kind) and dataclasses.is_dataclass(kind)]
         print(len(kinds), sum(inspect.isfunction(vars(kind)["__init__"]) for kind in kinds))
     """
     kinds, compiled = map(int, subprocess.check_output([sys.executable, "-c", program]).split())
