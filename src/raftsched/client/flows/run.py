@@ -36,6 +36,7 @@ from raftsched.client.flows.step_errors import is_partial
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
+from raftsched.client.transport.busy_loop import again_if_blocked
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry
 
@@ -456,6 +457,11 @@ def checking() -> Iterator[None]:
 
 
 async def _send(request: Message, client: "Client") -> Any:
+    """Every such request is safe to repeat. The worker's loop may be blocked for longer than a call's timeout (W24)."""
+    return await again_if_blocked(partial(_send_once, request, client), ClientRpc(client).timeout_s)
+
+
+async def _send_once(request: Message, client: "Client") -> Any:
     method = type(request).__name__.removesuffix("Request")
     if isinstance(request, dedup_pb2.ClaimRequest | dedup_pb2.CompleteRequest):
         return await ClientRpc(client).change_key(lambda stubs: getattr(stubs.dedup, method), request)

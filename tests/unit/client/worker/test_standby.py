@@ -9,6 +9,8 @@ from contextlib import closing
 import pytest
 
 from raftsched.client import Context, JobSpec, RetryPolicy, StopReason, SyncClient, Worker
+from raftsched.client.attempt import dedup
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.worker import loop_watch
 from tests.cluster.harness import Cluster
 from tests.unit.client.scripted_cluster import serving
@@ -139,3 +141,29 @@ async def test_a_handler_in_a_thread_is_stopped_while_the_loop_is_blocked(
         ending = {StopReason.RUN_TIMEOUT: "DEAD_LETTER", StopReason.CANCELLED: "CANCELLED"}.get(reason, "SUCCEEDED")
         await asyncio.to_thread(until, lambda: last_run(client, job).state.name == ending, ending)
         await asyncio.to_thread(until, lambda: not worker._link.session.tokens(), "no lease is left")
+
+
+async def test_a_step_whose_call_times_out_behind_a_blocked_loop_does_not_fail(
+    client: SyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dedup, "_TIMEOUT_S", 3.0)
+    worker, change_key = Worker(client.addresses, queues=["steps"]), ClientRpc.change_key
+
+    def block_the_loop() -> None:
+        began_s = time.monotonic()
+        until(lambda: time.monotonic() > began_s + 3.2, "the call's timeout has passed")
+
+    async def block_during_the_first_call(*arguments):
+        monkeypatch.setattr(ClientRpc, "change_key", change_key)
+        asyncio.get_running_loop().call_soon(block_the_loop)
+        return await change_key(*arguments)
+
+    monkeypatch.setattr(ClientRpc, "change_key", block_during_the_first_call)
+
+    @worker.handler("flow")
+    async def flow(context: Context) -> str:
+        return await context.astep("only", lambda: "done")
+
+    async with serving(worker):
+        job = client.create_spec(JobSpec("flow", queue="steps", retry=RetryPolicy(max_attempts=1)))
+        assert await asyncio.to_thread(client.wait_result, job.id, DEADLINE_S) == b"done"
