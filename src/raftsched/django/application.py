@@ -1,5 +1,5 @@
 """The single Worker of a Django project. `apps.py` configures it."""
 
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.application import ConfigurableWorker
 
-app = Worker()
+app = ConfigurableWorker()

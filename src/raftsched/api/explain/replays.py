@@ -8,6 +8,7 @@ letter that later work has superseded should not be.
 from raftsched.api.explain.context import ExplainContext
 from raftsched.api.explain.journals import flow_advice
 from raftsched.model import levels
+from raftsched.model.failure_groups import minor_group
 from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
@@ -61,7 +62,9 @@ def _replay_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, s
     if level_of(ctx.view) >= levels.REPLAYS_KEEP_PROGRESS and last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
     namespace = ctx.profile(row.profile).message.namespace
-    if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
+    # The group of silent exits has unrelated commands.
+    is_ungrouped = record.failure is None or record.failure_group_id == minor_group(namespace).id
+    if is_ungrouped or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
     refusing = _jobs_of_unreplayable(ctx, namespace, record.failure_group_id)

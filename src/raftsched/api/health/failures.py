@@ -36,14 +36,10 @@ def failing_problems(view: View, failing: Failing) -> tuple[list[HealthProblem],
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
     # The commands that recur have a problem for each task and cause, on however many hosts.
     by_group: dict[FailureGroup, list[FailingJob]] = {}
-    # The minor failures of a namespace share one problem.
-    minor: dict[str, list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
         group = failure_group_of(view, *job.latest) if profile.handler == SHELL_HANDLER else None
-        if group and group.is_minor:
-            minor.setdefault(profile.namespace, []).append(job)
-        elif group and group.task and job.is_recurring and not job.workflow:
+        if group and group.task and job.is_recurring and not job.workflow:
             by_group.setdefault(group, []).append(job)
         else:
             task = (group and group.task) or profile.handler
@@ -51,11 +47,11 @@ def failing_problems(view: View, failing: Failing) -> tuple[list[HealthProblem],
     causes = [
         cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MAX_NAMED else [[job] for job in jobs])
     ]
-    causes += by_group.values()
+    causes += [jobs for group, jobs in by_group.items() if not group.is_minor]
     causes.sort(key=lambda jobs: _rank(jobs[0]), reverse=True)
+    minor = [jobs for group, jobs in by_group.items() if group.is_minor]
     describe, noun = partial(_describe, view, is_partial=failing.is_partial), "jobs or handlers that fail"
-    minor_problems = first_few([*minor.values()], partial(_minor, view), noun, "failures")
-    return first_few(causes, describe, noun, "failures"), minor_problems
+    return first_few(causes, describe, noun, "failures"), first_few(minor, partial(_minor, view), noun, "failures")
 
 
 def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
@@ -63,7 +59,7 @@ def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
     return problem(
         "FAILING",
         f"{lines} on {_hosts(view, jobs)} exited with 1 in silence, as `test … && work` does without work.",
-        "Check each line, because its work may fail in that way too. Write `# harmless: 1` above the harmless ones.",
+        "Check each line, because a script may fail in that way too. Write `# harmless: 1` above the harmless ones.",
         "hosts",
         severe=False,
         handler=SHELL_HANDLER,

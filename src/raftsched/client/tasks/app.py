@@ -80,7 +80,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
+        strict: bool | None = False,
         **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
@@ -92,7 +92,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
+        strict: bool | None = False,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.

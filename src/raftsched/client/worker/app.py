@@ -238,7 +238,7 @@ class Worker(TaskApp):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
+        strict: bool | None = False,
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
@@ -261,7 +261,7 @@ class Worker(TaskApp):
 
         `strict` matters to a handler with steps, spawns or waits. A strict run that leaves the path of the earlier runs
         fails with JournalMismatch, and its wait raises ChildFailed for a failed child. Otherwise both cause a warning.
-        The default is True in an `App`, and False in a `Worker`.
+        None selects the application's default, which is True in an `App`. An `App` also makes None the default here.
 
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
 
@@ -281,10 +281,10 @@ class Worker(TaskApp):
         return register
 
     @overload
-    def fallback(self, function: F, *, strict: bool | None = None) -> F: ...
+    def fallback(self, function: F, *, strict: bool | None = False) -> F: ...
     @overload
-    def fallback(self, *, strict: bool | None = None) -> Callable[[F], F]: ...
-    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = None) -> Any:
+    def fallback(self, *, strict: bool | None = False) -> Callable[[F], F]: ...
+    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = False) -> Any:
         """Registers the decorated function for every handler name that has no handler of its own.
 
         `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import timedelta
+from functools import partialmethod
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from raftsched.client.types.policies import RetryPolicy
@@ -32,7 +33,17 @@ class WorkerSettings(TypedDict, total=False):
     stop_on_lapse: bool
 
 
-class App(Worker):
+class ConfigurableWorker(Worker):
+    """A Worker whose handlers follow its default for `strict`, which a framework may set after they are registered."""
+
+    if not TYPE_CHECKING:
+        # Only the default differs, so type checkers keep the overloads of Worker.
+        task = partialmethod(Worker.task, strict=None)
+        handler = partialmethod(Worker.handler, strict=None)
+        fallback = partialmethod(Worker.fallback, strict=None)
+
+
+class App(ConfigurableWorker):
     """An application: it defines tasks, sends their jobs, and runs them. It is a `Worker` with two other defaults.
 
         app = App()

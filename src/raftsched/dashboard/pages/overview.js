@@ -137,7 +137,7 @@ function failing() {
     groups.length
       ? [
           groups.some(({ is_minor }) => !is_minor) && causeTable(groups, response),
-          h("ul.lines.problems", {}, minorCauses(groups, response.totals)),
+          h("ul.lines.problems", {}, minorCauses(groups)),
         ]
       : empty(response.next_cursor ? "No failures among the latest executions" : "Nothing is failing"),
   );

@@ -5,7 +5,7 @@ import { read } from "../api/readings.js";
 import { may } from "../api/rights.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
-import { count, plural, sum } from "../lib/format.js";
+import { count, plural } from "../lib/format.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
 import { icon } from "../ui/icon.js";
 import { isLevelKnown, ranked } from "../ui/job-search.js";
@@ -34,7 +34,7 @@ export function largestCauses() {
  * @param {Api.FailureGroup[] | null} shown the groups that the page shows, or null if a later table counts the rest
  */
 export function causeTable(groups, { totals, next_cursor }, shown = groups) {
-  const more = shown?.every(({ is_minor }) => !is_minor) ? (totals?.groups ?? 0) - shown.length : 0;
+  const more = shown ? (totals?.groups ?? 0) - shown.length : 0;
   const sign = next_cursor || totals?.uncounted ? "+" : "";
   const others = (shown ?? []).reduce((rest, group) => rest - group.count, totals?.count ?? 0);
   return [
@@ -81,20 +81,23 @@ export function causeTable(groups, { totals, next_cursor }, shown = groups) {
 }
 
 /**
- * Returns one item of the list of problems for all minor groups. They are ranked last, so if `groups` has one, all
- * failures beyond `groups` are minor too.
- * @param {Api.FailureGroup[]} groups @param {Api.FailureTotals | null | undefined} totals
+ * Returns an item of the list of problems for each minor group.
+ * @param {Api.FailureGroup[]} groups
  */
-export function minorCauses(groups, totals) {
-  const others = groups.filter(({ is_minor }) => !is_minor);
-  if (others.length === groups.length) return [];
-  const runs = (totals?.count ?? sum(groups, ({ count }) => count)) - sum(others, ({ count }) => count);
-  return [minorLine(`${plural(runs, "run")} of crontab lines exited with 1 in silence.`)];
-}
+export const minorCauses = (groups) =>
+  groups
+    .filter(({ is_minor }) => is_minor)
+    .map((group) =>
+      minorLine(
+        `${plural(group.count, "run")} of crontab lines exited with 1 in silence.`,
+        failedWorkers(group),
+        group.id,
+      ),
+    );
 
-/** @param {string} summary @param {import("../lib/dom.js").Child} [detail] */
-export const minorLine = (summary, detail) =>
-  h("li.plain", {}, icon("info"), h("div", {}, link(prose(summary), "failures"), detail && h("p.detail", {}, detail)));
+/** @param {string} summary @param {import("../lib/dom.js").Child} detail @param {string} cause */
+export const minorLine = (summary, detail, cause) =>
+  h("li.plain", {}, icon("info"), h("div", {}, link(prose(summary), "failures", { cause }), h("p.detail", {}, detail)));
 
 /** @param {Api.FailureTotals | null | undefined} totals */
 export const stillCounting = (totals) =>

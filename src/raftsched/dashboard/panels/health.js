@@ -85,6 +85,8 @@ function problemList(problems, { reading, groups }) {
     ({ kind }) => LATER_KINDS.find((later) => later === kind) ?? "first",
   );
   const minor = problems.filter(isMinor);
+  // A minor group outlasts its problem if its lines have succeeded since.
+  const outlasting = groups.filter(({ id }) => minor.every(({ failure_group }) => failure_group !== id));
   const { current = [], earlier = [] } = Object.groupBy(
     groups.filter(({ is_minor }) => !is_minor),
     (group) => (problems.some((one) => mayFailWith(one, group)) ? "current" : "earlier"),
@@ -112,8 +114,7 @@ function problemList(problems, { reading, groups }) {
     list(LATER_KINDS.flatMap((kind) => lines(rest.get(kind)))),
     earlier.length > 0 &&
       reading.data && [h("p.detail", {}, "Earlier failures"), causeTable(earlier, reading.data, groups)],
-    // Minor groups outlast their problem if their lines have succeeded since.
-    list(minor.length ? minor.map(minorProblem) : minorCauses(groups, reading.data?.totals)),
+    list([...minor.map(minorProblem), ...minorCauses(outlasting)]),
   );
 }
 
@@ -127,7 +128,7 @@ const mayFailWith = ({ kind, failure_group, handler }, { id, handlers }) =>
   (!failure_group || failure_group === id || (handler !== SHELL_HANDLER && handlers.includes(handler)));
 
 /**
- * Whether the problem is that of minor failures. Any other problem of a failed execution names its queue.
+ * Whether the problem is that of a minor failure group. Any other problem of a failed execution names its queue.
  * @param {Api.HealthProblem} problem
  */
 const isMinor = ({ kind, failure_group, queue }) => kind === "FAILING" && !!failure_group && !queue;
@@ -139,7 +140,7 @@ const isMinor = ({ kind, failure_group, queue }) => kind === "FAILING" && !!fail
 const isWaitingRetry = ({ job_id, execution_id }) => !!job_id && !execution_id;
 
 /** @param {Api.HealthProblem} problem */
-const minorProblem = ({ summary, next_step }) => minorLine(summary, prose(next_step));
+const minorProblem = ({ summary, next_step, failure_group }) => minorLine(summary, prose(next_step), failure_group);
 
 /**
  * Whether a problem is about the job of a rule's alert, or says that nothing can run in the job's queue.
