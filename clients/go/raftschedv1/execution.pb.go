@@ -2013,8 +2013,8 @@ type FailureGroup struct {
 	// The 10 workers with the most failures, in that order, and the number of all workers with any. Since 0.6.0.
 	Workers     []*FailedWorker `protobuf:"bytes,13,rep,name=workers,proto3" json:"workers,omitempty"`
 	WorkerCount uint32          `protobuf:"varint,14,opt,name=worker_count,json=workerCount,proto3" json:"worker_count,omitempty"`
-	// The group is that of an imported crontab line that begins with `test` or `[`, and has exited with 1 in silence, as
-	// it does when it has no work. Such groups are ranked last. Since 0.7.0.
+	// The group has the imported crontab lines that begin with `test` or `[`, and have exited with 1 in silence, as they
+	// do without work. It is ranked last, and can be replayed only for one job. Since 0.7.0.
 	IsMinor       bool `protobuf:"varint,15,opt,name=is_minor,json=isMinor,proto3" json:"is_minor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

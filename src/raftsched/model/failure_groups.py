@@ -79,9 +79,13 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
     return FailureGroup(digest.hexdigest(), error_class, pattern, task.name[:LINE_MAX_LENGTH])
 
 
-def silent_exits_id(namespace: str) -> str:
-    """Returns the id of the one group in which release 0.7.0 has all silent exits of a namespace's crontab lines."""
-    return group_of(Task(namespace, "lines that exited with 1 in silence", "minor"), "", SILENT_EXIT).id
+def minor_group(namespace: str) -> FailureGroup:
+    """Returns the one group of a namespace's minor failures. It has different commands, so it is never replayed whole.
+
+    In release 0.7.0, it has all silent exits of crontab lines.
+    """
+    task = Task(namespace, "lines that exited with 1 in silence", "minor")
+    return group_of(task, "", SILENT_EXIT)._replace(is_minor=True)
 
 
 def is_minor(command: str, error: str) -> bool:

@@ -109,7 +109,7 @@ COMMENTS = {
     'raftsched.v1.FailureGroup.task': "The handler. For a shell command, it is the job's name, the program of a one-off, or from level 7 on the command of an imported crontab line. Empty below cluster level 6.",
     'raftsched.v1.FailureGroup.message': "The line of the example's error that the pattern comes from. Since 0.6.0.",
     'raftsched.v1.FailureGroup.workers': 'The 10 workers with the most failures, in that order, and the number of all workers with any. Since 0.6.0.',
-    'raftsched.v1.FailureGroup.is_minor': 'The group is that of an imported crontab line that begins with `test` or `[`, and has exited with 1 in silence, as it does when it has no work. Such groups are ranked last. Since 0.7.0.',
+    'raftsched.v1.FailureGroup.is_minor': 'The group has the imported crontab lines that begin with `test` or `[`, and have exited with 1 in silence, as they do without work. It is ranked last, and can be replayed only for one job. Since 0.7.0.',
     'raftsched.v1.FailedWorker': 'A worker, and the number of executions in a FailureGroup whose last failure was on it.',
     'raftsched.v1.FailureTotals': 'The sizes of a ranking of failure groups.',
     'raftsched.v1.FailureTotals.groups': 'The number of groups and of executions that match, including the groups that the response has no room for.',

@@ -30,7 +30,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits, payload_text
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField
-from raftsched.model.failure_groups import silent_exits_id
+from raftsched.model.failure_groups import minor_group
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
 from raftsched.state.queries.pages import Page
@@ -393,15 +393,15 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
 
 
 def _refuse_unrelated_commands(view: View, wanted: execution_pb2.ExecutionFilter) -> None:
-    """Raises InvalidField for the group in which release 0.7.0 has the silent exits of all crontab lines."""
+    """Raises InvalidField for the group of minor failures, which all crontab lines share."""
     if not wanted.failure_group or wanted.job_id or wanted.job_name:
         return
     prefix = keys.interned(keys.NAMESPACE, "")
     following = (key for key, _ in rows_beyond(view.cursor(view.tables.interned), prefix))
     known = (key.removeprefix(prefix).decode() for key in takewhile(lambda key: key.startswith(prefix), following))
-    if wanted.failure_group in map(silent_exits_id, [wanted.namespace] if wanted.namespace else known):
+    if any(wanted.failure_group == minor_group(one).id for one in ([wanted.namespace] if wanted.namespace else known)):
         raise InvalidField(
-            "is a group of release 0.7.0 that has different commands; give a job too, or an id that `failures` lists",
+            "has different commands that exited with 1 in silence; give a job too",
             field="filter.failure_group",
         )
 

@@ -59,7 +59,7 @@ def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
     return problem(
         "FAILING",
         f"{lines} on {_hosts(view, jobs)} exited with 1 in silence, as `test … && work` does without work.",
-        "Check each line, because a script may fail in that way too. Write `# harmless: 1` above the harmless ones.",
+        "Check each line, because its work may fail in that way too. Write `# harmless: 1` above the harmless ones.",
         "hosts",
         severe=False,
         handler=SHELL_HANDLER,

@@ -27,7 +27,7 @@ from raftsched.cli.search.filter_options import (
     job_filter_options,
 )
 from raftsched.client import BulkKind, BulkPreview, SyncClient
-from raftsched.model.failure_groups import earlier_group_of, silent_exits_id
+from raftsched.model.failure_groups import earlier_group_of, minor_group
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.phrases import counted
 
@@ -133,8 +133,8 @@ def _similar_failures_filter(client: SyncClient, execution_id: int, where: dict[
     if not model.failure_group:
         raise Failure(f"execution {execution_id} has no error to compare with", exit_code=USAGE, field="like")
     similar: dict[str, Any] = {"namespace": model.namespace, "failure_group": model.failure_group}
-    # These groups of earlier releases join unrelated commands.
-    mixed = silent_exits_id(model.namespace), earlier_group_of(model.error_class, model.error).id
+    # The group of minor failures joins unrelated commands, and so do the groups below level 6.
+    mixed = minor_group(model.namespace).id, earlier_group_of(model.error_class, model.error).id
     if model.handler == SHELL_HANDLER and model.failure_group in mixed:
         similar["job"] = model.job_id
     return similar | where

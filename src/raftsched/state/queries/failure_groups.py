@@ -9,7 +9,7 @@ from raftsched.model.failure_groups import (
     group_of,
     is_minor,
     is_silent_exit,
-    silent_exits_id,
+    minor_group,
 )
 from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, DECLARED_AS_LABEL, SHELL_HANDLER
 from raftsched.state.queries.jobs import get_profile
@@ -29,7 +29,8 @@ class Grouper:
 
     A group can be replayed as a whole, so it must not have two different crontab lines. A line is grouped by its whole
     payload, on all hosts. At level 7, ids must be known to nodes of 0.7.0. There a line is grouped by its command, or
-    else by its job, under the id of level 6: if it has a standard input, and for a silent exit.
+    else by its job, under the id of level 6: if it has a standard input, and for a silent exit. Only the minor failures
+    share one group, whose replay is refused unless it names a job.
     """
 
     def __init__(self, view: View) -> None:
@@ -45,11 +46,13 @@ class Grouper:
         if task.source != "line":
             return group_of(task, failure.error_class, failure.error)
         command, job = task.name, rows.number_at(execution_row, rows.EXECUTION_JOB)
+        if is_minor(command, failure.error):
+            return minor_group(task.namespace)
         if self._has_payloads:
             task = task._replace(variant=payload_digest(self._view, job))
         elif has_input(self._view, job) or is_silent_exit(command, failure.error):
             task = self._task(execution, execution_row, has_lines=False)
-        return group_of(task, failure.error_class, failure.error)._replace(is_minor=is_minor(command, failure.error))
+        return group_of(task, failure.error_class, failure.error)
 
     def is_in(self, group: str, execution: int, execution_row: bytes, failure: Failure) -> bool:
         """An id from an earlier level keeps its meaning, because a bulk action or a script may still have it."""
@@ -67,7 +70,7 @@ class Grouper:
         if task.source != "line":
             return None
         if is_silent_exit(task.name, failure.error):
-            return silent_exits_id(task.namespace)
+            return minor_group(task.namespace).id
         return group_of(task, failure.error_class, failure.error).id
 
     def _task(self, execution: int, execution_row: bytes, *, has_lines: bool) -> Task:

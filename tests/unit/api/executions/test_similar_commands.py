@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, InvalidField, RetryPolicy
 from raftsched.model import levels
-from raftsched.model.failure_groups import SILENT_EXIT, silent_exits_id
+from raftsched.model.failure_groups import SILENT_EXIT, minor_group
 from tests.unit.api.harness import Harness
 from tests.unit.api.host_runs import connect, run
 from tests.unit.api.support import running_api
@@ -33,7 +33,6 @@ async def fail_lines(harness: Harness, error: str, *payloads: Mapping[str, objec
 @pytest.mark.parametrize(
     ("error", "payloads"),
     [
-        (SILENT_EXIT, [BACKUP, INVOICES]),
         (SILENT_EXIT, [{"command": "sh backup"}, {"command": "sh invoices"}]),
         (
             "exit status 2, output:\npsql: no server",
@@ -46,7 +45,7 @@ async def test_each_line_has_its_own_group(harness: Harness, error: str, payload
     groups = (await client.failures(linearizable=True)).groups
     assert sorted(one.example.job_id for one in groups) == jobs
     for group in groups:
-        assert (group.example.failure_group, group.is_minor) == (group.id, BACKUP in payloads)
+        assert (group.example.failure_group, group.is_minor) == (group.id, False)
         assert [one.execution.id async for one in client.dead_letters(failure_group=group.id)] == [group.example.id]
 
 
@@ -59,11 +58,12 @@ async def test_only_lines_with_the_same_user_and_variables_share_a_group(harness
 
 
 @pytest.mark.parametrize("namespace", ["default", "*"])
-async def test_the_shared_group_of_0_7_is_listed_but_replayed_only_for_one_job(
+async def test_the_group_of_minor_failures_is_listed_but_replayed_only_for_one_job(
     harness: Harness, namespace: str
 ) -> None:
     (backup, _), client = await fail_lines(harness, SILENT_EXIT, BACKUP, INVOICES), harness.client
-    shared = silent_exits_id("default")
+    shared = minor_group("default").id
+    assert [(one.id, one.count) for one in (await client.failures(linearizable=True)).groups] == [(shared, 2)]
     assert (await client.preview_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, failure_group=shared)).count == 2
     assert (await client.preview_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, failure_group=shared, job=backup)).count == 1
     with pytest.raises(InvalidField, match="different commands"):

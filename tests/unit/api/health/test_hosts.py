@@ -70,7 +70,7 @@ async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) 
         ("rsync -a /srv vault:", 7, 7, False),
         ("./report 2>/dev/null", 7, 7, False),
     }
-    assert [(one.count, one.is_minor) for one in groups[2:]] == [(7, True)] * 3
+    assert [(one.count, one.is_minor) for one in groups[2:]] == [(21, True)]
     problems = (await harness.client.health(linearizable=True)).problems
     assert [one.kind for one in problems] == ["FAILING", "FAILING", "STANDARD_ERROR", "DEAD_LETTERS", "FAILING"]
     assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
