@@ -7,6 +7,7 @@ import pytest
 import sqlalchemy as sql
 
 from raftsched.client import CatchUpPolicy, OverlapPolicy, SyncClient, Worker
+from raftsched.model import levels
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import HERE, RELEASES, output_of
@@ -58,7 +59,7 @@ def test_no_tick_is_doubled_or_missed(cluster: MixedCluster, old: str, tmp_path:
         save("new")
         jobs = {name: client.get(f"remind@{name}", linearizable=True).id for name in ("new", "old")}
         cluster.replace(1, NEW)
-        cluster.wait_level(7)
+        cluster.wait_level(levels.HIGHEST)
         for name in ("old", "later"):
             save(name)
         output_of(old, "-c", PROGRAM, address, "new", "old", "-later")
