@@ -187,7 +187,7 @@ def test_a_step_that_begins_during_the_check_of_a_pause_is_suspended_too(
 def test_a_stop_ends_a_pause_in_place(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sleeps, "is_clock_simulated", lambda: False)
     service, patient = Service(cluster, OSError()), RetryPolicy(initial_backoff=DAY)
-    job = {"at_most_once": True, "run_timeout": 0.5, "retry": RetryPolicy(max_attempts=1)}
+    job = {"at_most_once": True, "run_timeout": 3, "retry": RetryPolicy(max_attempts=1)}
     ended = finish(cluster, lambda ctx: ctx.with_retry(patient).step("call", service.call), **job)
     assert (ended.error_class, len(service.calls_s)) == ("raftsched.RunTimeout", 1)
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import Client, JobFailed, PermissionDenied, WaitTimeout, Worker
 from raftsched.client.tasks import slow_waits
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 
 @pytest.fixture(autouse=True)
@@ -66,6 +66,6 @@ def test_a_short_wait_asks_nothing(report: Any, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(slow_waits, "QUIET_S", DEADLINE_S)
     sent = report.send()
     with pytest.raises(WaitTimeout):
-        sent.result(0.05)
+        sent.result(EXPIRING_S)
     sent.cancel()
     assert not slow_waits._recent_s
