@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
-from itertools import islice, takewhile
+from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
 from raftsched.api.calls.field_paths import within
@@ -41,7 +41,7 @@ from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
-from raftsched.store.cursors import rows_beyond
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
@@ -397,8 +397,7 @@ def _refuse_unrelated_commands(view: View, wanted: execution_pb2.ExecutionFilter
     if not wanted.failure_group or wanted.job_id or wanted.job_name:
         return
     prefix = keys.interned(keys.NAMESPACE, "")
-    following = (key for key, _ in rows_beyond(view.cursor(view.tables.interned), prefix))
-    known = (key.removeprefix(prefix).decode() for key in takewhile(lambda key: key.startswith(prefix), following))
+    known = (key.removeprefix(prefix).decode() for key in keys_with_prefix(view.cursor(view.tables.interned), prefix))
     if any(wanted.failure_group == minor_group(one).id for one in ([wanted.namespace] if wanted.namespace else known)):
         raise InvalidField(
             "has different commands that exited with 1 in silence; give a job too",
