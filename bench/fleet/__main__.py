@@ -112,6 +112,8 @@ def parse() -> argparse.Namespace:
     )
     parser.add_argument("--peers", action="store_true", help="add the other systems that can run the scenario")
     parser.add_argument("--release", type=Path, help="a checkout of another release or commit, installed in its .venv")
+    parser.add_argument("--same-store", action="store_true", help="this checkout uses the store that --release fills")
+    parser.add_argument("--cold", action="store_true", help="midnight: drop the store from the page cache first")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--prepare", action="store_true", help="only build the programs and fill the stores")
     parser.add_argument("--stores", type=Path, help="caches the filled stores (stores in $RAFTSCHED_BENCH_CACHE)")
@@ -136,6 +138,10 @@ def parse() -> argparse.Namespace:
         parser.error("senders run only in the scenarios send* and overload, and with Go workers")
     if ("release" in systems) != bool(arguments.release):
         parser.error("--release and the system release need each other")
+    if arguments.same_store and not arguments.release:
+        parser.error("--same-store needs --release")
+    if arguments.cold and scenario != "midnight":
+        parser.error("--cold is only for the scenario midnight")
     if unable := (systems & set(TITLES)) - set(peers):
         parser.error(f"{' and '.join(sorted(unable))} cannot run the scenario {scenario}")
     if systems & set(TITLES) and (arguments.protected or arguments.language != "go"):
@@ -152,9 +158,8 @@ def system_of(name: str, arguments: argparse.Namespace) -> Raftsched | Peer:
     if name in TITLES:
         return Peer(name, stores)
     if name == "raftsched":
-        return Raftsched(Checkout(), stores)
-    root = arguments.release.resolve()
-    return Raftsched(Checkout(root, str(root / ".venv" / "bin" / "python")), stores)
+        return Raftsched(Checkout(), stores, Checkout.at(arguments.release) if arguments.same_store else None)
+    return Raftsched(Checkout.at(arguments.release), stores)
 
 
 def point_of(name: str, workers: int, nodes: int, arguments: argparse.Namespace) -> Point:

@@ -34,6 +34,7 @@ class Point:
     protected: bool = False
     backlog: int = 600_000
     registered: int = 0
+    cold: bool = False
     warm_up_s: float = 3.0
     measure_s: float = 8.0
     start_s: int = 15

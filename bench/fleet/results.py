@@ -13,9 +13,9 @@ _LOAD_FIELDS = ("scenario", "language", "protected", "slots", "handler_ms")
 
 def _key(entry: dict[str, Any]) -> tuple[Any, ...]:
     # Only a midnight's result depends on the number of jobs.
-    sizes = ("backlog", "registered") if entry["scenario"] == "midnight" else ()
+    sizes = ("backlog", "registered", "cold") if entry["scenario"] == "midnight" else ()
     sends = ("senders", "rate", "keys", "open_loop", "send_timeout_s") if entry.get("senders") else ()
-    return tuple(entry[field] for field in (*_LOAD_FIELDS, "system", "nodes", "workers", *sizes, *sends))
+    return tuple(entry.get(field, False) for field in (*_LOAD_FIELDS, "system", "nodes", "workers", *sizes, *sends))
 
 
 def merge(path: Path, system: str, point: Point, runs: list[dict[str, Any]]) -> None:

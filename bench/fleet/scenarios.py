@@ -38,6 +38,11 @@ class Checkout:
     root: Path = ROOT
     python: str = sys.executable
 
+    @classmethod
+    def at(cls, root: Path) -> "Checkout":
+        """Returns the checkout that is installed in its own .venv."""
+        return cls(root.resolve(), str(root.resolve() / ".venv" / "bin" / "python"))
+
     @cached_property
     def version(self) -> str:
         return output_of(self.python, "-c", "from raftsched.version import VERSION; print(VERSION)").strip()
@@ -48,10 +53,14 @@ class Checkout:
 
 @dataclass(frozen=True, slots=True)
 class Raftsched:
-    """Nodes, workers and senders of one checkout. The directory `stores` caches filled stores."""
+    """Nodes, workers and senders of one checkout. The directory `stores` caches filled stores.
+
+    The checkout fills its own stores, unless `filler` names an earlier one.
+    """
 
     checkout: Checkout
     stores: Path
+    filler: Checkout | None = None
 
     @property
     def title(self) -> str:
@@ -59,16 +68,18 @@ class Raftsched:
 
     def prepare(self, point: Point) -> Path | None:
         """Builds the load's programs, and returns a store with the jobs, unless senders create them."""
-        python = self.checkout.python
+        filler = self.filler or self.checkout
         if point.language == "go":
             self.checkout.go_workers()
         if point.senders:
             return None
         if point.scenario == "midnight":
-            return filled_store_of(python, Load(point.backlog, max(point.backlog, point.registered)), self.stores)
+            return filled_store_of(
+                filler.python, Load(point.backlog, max(point.backlog, point.registered)), self.stores
+            )
         return cached(
-            self.stores / f"{self.checkout.version}_backlog_{point.backlog}",
-            lambda store: output_of(python, "-m", "bench.fleet.backlog", store, point.backlog),
+            self.stores / f"{filler.version}_backlog_{point.backlog}",
+            lambda store: output_of(filler.python, "-m", "bench.fleet.backlog", store, point.backlog),
         )
 
     def run(self, point: Point, directory: Path) -> dict[str, Any]:
@@ -126,7 +137,8 @@ class Run:
         return {**figures, "to_rate_s": to_rate_s, "unfinished": self._unfinished()}
 
     def midnight(self) -> dict[str, Any]:
-        due_s = (DUE_MS - preload(self._cluster, self._store, self._clock, self._point.start_s)) / 1_000
+        ahead_ms = preload(self._cluster, self._store, self._clock, self._point.start_s, cold=self._point.cold)
+        due_s = (DUE_MS - ahead_ms) / 1_000
         self._cluster.start()
         self._connect_workers()
         if (left_s := due_s - time.time()) < 0:

@@ -13,7 +13,7 @@ from typing import Any
 from bench.midnight.load import DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S, TENANT_LIMITS, Load
 from bench.midnight.stores import DUE_MS, filled_store_of
 from bench.support.drain import QUIET_BEFORE_DUE_S, completed, costs, node_pids
-from bench.support.fill import copy_store_to_nodes, flush_and_reload
+from bench.support.fill import copy_store_to_nodes, evict, flush_and_reload
 from bench.support.measure import percentiles_ms, take_snapshot
 from bench.support.memory import PeakWatch
 from bench.support.pages import pages_of
@@ -112,11 +112,14 @@ def register_and_drain(cluster: Cluster, load: Load, creates_per_s: float) -> tu
     return due_ms, {"create_per_s": create_per_s, **drain(cluster, load, due_ms)}
 
 
-def preload(cluster: Cluster, store: Path, clock: Clock, start_s: int) -> int:
-    """Gives each node a copy of the store, and sets the clock to `start_s` before DUE_MS. Returns its offset in ms."""
+def preload(cluster: Cluster, store: Path, clock: Clock, start_s: int, *, cold: bool = False) -> int:
+    """Gives each node a copy of the store, and sets the clock to `start_s` before DUE_MS. Returns its offset in ms.
+
+    The copies are in the page cache, unless they are to be `cold`.
+    """
     for number in cluster.nodes:
         copy_store_to_nodes(store, {number: cluster.data_dir(number)})
-        flush_and_reload(cluster.data_dir(number) / "state" / "data.mdb")
+        (evict if cold else flush_and_reload)(cluster.data_dir(number) / "state" / "data.mdb")
     ahead_s = DUE_MS // 1_000 - start_s - math.ceil(time.time())
     clock.set_offset(ahead_s)
     return ahead_s * 1_000

@@ -6,7 +6,7 @@ bench/README.md describes each trait.
 
 import argparse
 import random
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
@@ -15,6 +15,10 @@ from raftsched.client import CatchUpPolicy, JobSpec, Node, OverlapPolicy, Retent
 
 QUEUES = ("default", "mail", "reports")
 HANDLERS = 20
+TENANTS = 1_000
+FAILING_SHARE = 0.02
+# The jobs that are not due have their first tick this many minutes after the due time.
+LATER_MINUTES = range(25, 35)
 DEFAULT_TRAITS = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
 EXTRA_TRAITS = (
     "keys",
@@ -33,10 +37,9 @@ TENANT_LIMITS = {f"t{number}": (2_000, 1 + number % 3) for number in range(1, 31
 # workers idle: the largest tenant has a tenth of the jobs.
 DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S = 2_000, 10_000
 WORKFLOW_NODES = 4
+ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "America/Sao_Paulo")
 
-_ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "America/Sao_Paulo")
 _RETRY = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=100), jitter=0.5)
-_FAILING_SHARE = 0.02
 _WORKFLOW_SHARE = 0.1
 # The fraction of jobs that the traits "policies" and "deadlines" affect.
 _RARE_SHARE = 0.1
@@ -68,7 +71,7 @@ class Load:
         count = self.registered - in_workflows
         chosen = set(rng.sample(range(count), self.due - in_workflows))
         for number in range(count):
-            minutes = 0 if number in chosen else rng.randrange(25, 35)
+            minutes = 0 if number in chosen else rng.choice(LATER_MINUTES)
             first = due_time + timedelta(minutes=minutes, seconds=number % self.spread_s)
             yield JobSpec(**self._schedule(rng, number, first), **self._settings(rng, number))
 
@@ -87,7 +90,7 @@ class Load:
         if "schedules" in self.traits:
             schedule = {"every": timedelta(hours=24, seconds=number), "start": first}
         elif "cron" in self.traits:
-            schedule = {"cron": f"{first.second} {first.minute} * * * *", "time_zone": rng.choice(_ZONES)}
+            schedule = hourly(first, rng.choice(ZONES))
         else:
             return {"run_at": first}
         if "policies" in self.traits and rng.random() < _RARE_SHARE:
@@ -103,23 +106,35 @@ class Load:
     def _settings(self, rng: random.Random, number: int) -> dict[str, Any]:
         traits = self.traits
         handler = rng.randrange(HANDLERS) if "handlers" in traits else 0
-        settings: dict[str, Any] = {"handler": f"h{handler}", "queue": QUEUES[handler % 3], "priority": handler // 7}
-        if "names" in traits:
-            settings |= {"name": f"customer-{number}", "labels": {"team": f"team-{handler % 4}"}}
-        if "labels" in traits:
-            settings["labels"] = {**settings.get("labels", {}), "customer": str(number)}
-        if "tenants" in traits:
-            settings["tenant"] = f"t{int(1_000 ** rng.random())}"
-        fails = "failures" in traits and rng.random() < _FAILING_SHARE
-        if fails or "payloads" in traits:
-            settings["payload"] = {"customer": number, "fails": fails}
-        if "failures" in traits:
-            settings["retry"] = _RETRY
-        if "timeout" in traits:
-            settings["run_timeout"] = timedelta(minutes=5)
-        if "keys" in traits:
-            settings |= {"concurrency_key": f"customer-{number // 2}", "concurrency_limit": 1}
-        return settings
+        tenant = int(TENANTS ** rng.random()) if "tenants" in traits else 0
+        return settings_of(number, handler, tenant, "failures" in traits and rng.random() < FAILING_SHARE, traits)
+
+
+def settings_of(
+    number: int, handler: int, tenant: int, fails: bool, traits: Container[str] = DEFAULT_TRAITS
+) -> dict[str, Any]:
+    """Returns the arguments of a job's JobSpec, except its schedule."""
+    settings: dict[str, Any] = {"handler": f"h{handler}", "queue": QUEUES[handler % 3], "priority": handler // 7}
+    if "names" in traits:
+        settings |= {"name": f"customer-{number}", "labels": {"team": f"team-{handler % 4}"}}
+    if "labels" in traits:
+        settings["labels"] = {**settings.get("labels", {}), "customer": str(number)}
+    if "tenants" in traits:
+        settings["tenant"] = f"t{tenant}"
+    if fails or "payloads" in traits:
+        settings["payload"] = {"customer": number, "fails": fails}
+    if "failures" in traits:
+        settings["retry"] = _RETRY
+    if "timeout" in traits:
+        settings["run_timeout"] = timedelta(minutes=5)
+    if "keys" in traits:
+        settings |= {"concurrency_key": f"customer-{number // 2}", "concurrency_limit": 1}
+    return settings
+
+
+def hourly(first: datetime, zone: str) -> dict[str, Any]:
+    """Returns the schedule of the trait "cron", as arguments of a JobSpec."""
+    return {"cron": f"{first.second} {first.minute} * * * *", "time_zone": zone}
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -4,17 +4,31 @@ Each checkout fills its own store, so this file also runs in another checkout's 
 """
 
 import gc
+import itertools
 import pickle
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
+import numpy as np
+
 from bench.apply_hot_path import START_MS, Bench
-from bench.midnight.load import DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S, TENANT_LIMITS, Load
+from bench.midnight.columns import Templates, batches, draw
+from bench.midnight.load import (
+    DEFAULT_CONCURRENCY,
+    DEFAULT_RATE_PER_S,
+    DEFAULT_TRAITS,
+    LATER_MINUTES,
+    TENANT_LIMITS,
+    ZONES,
+    Load,
+    hourly,
+)
+from bench.support.progress import Progress
 from raftsched import __version__
 from raftsched.api.jobs import creation
 from raftsched.api.schedules.recurrence import no_calendar
@@ -23,6 +37,7 @@ from raftsched.client import JobSpec
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import node_message
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.results import Rejected
 from raftsched.v1 import job_pb2, limit_pb2
 
@@ -62,6 +77,33 @@ def register(bench: Bench, load: Load) -> None:
     bench.commit()
 
 
+def create_columns(bench: Bench, commands: Iterable[command_pb2.Command], count: int) -> None:
+    """Applies commands that create `count` jobs in all, and commits."""
+    progress = Progress("jobs created", count)
+    for command in commands:
+        _apply(bench, command, jobs := len(command.create_jobs.packed.profiles))
+        progress.add(jobs)
+    bench.commit()
+
+
+def register_columns(bench: Bench, load: Load) -> None:
+    """Like `register` for a load with the default traits, but several times as fast. Its random choices differ."""
+    rng, due_time = np.random.default_rng(load.seed), datetime.fromtimestamp(DUE_MS / 1_000, UTC)
+    times = itertools.product((0, *LATER_MINUTES), range(load.spread_s), ZONES)
+    schedules = [
+        hourly(due_time + timedelta(minutes=minutes, seconds=seconds), zone) for minutes, seconds, zone in times
+    ]
+    templates = Templates(schedules, bench.now_ms, bench.machine.level)
+
+    def commands() -> Iterator[command_pb2.Command]:
+        for numbers, is_due in batches(rng, load.registered, load.due):
+            minute = np.where(is_due, 0, 1 + rng.integers(len(LATER_MINUTES), size=len(numbers)))
+            second, zone = numbers % load.spread_s, rng.integers(len(ZONES), size=len(numbers))
+            yield templates.command(draw(rng, numbers, (minute * load.spread_s + second) * len(ZONES) + zone))
+
+    create_columns(bench, commands(), load.registered)
+
+
 def cached(store: Path, fill: Callable[[Path], object]) -> Path:
     """Returns `store`. If it is missing, `fill` creates it under another name, so that it never exists half filled."""
     if not store.exists():
@@ -77,10 +119,10 @@ def filled_store(load: Load, cache: Path) -> Path:
 
     def fill(store: Path) -> None:
         filling = Bench(store, 500_000)
-        register(filling, load)
+        (register_columns if load.traits == set(DEFAULT_TRAITS) else register)(filling, load)
         filling.machine.close()
 
-    parts = (__version__, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
+    parts = (__version__, levels.HIGHEST, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
     return cached(cache / "_".join(map(str, parts)), fill)
 
 

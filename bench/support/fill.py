@@ -144,15 +144,21 @@ def copy_store_to_nodes(store: Path, data_dirs: Mapping[int, Path]) -> None:
         write_identity(data_dir, node)
 
 
+def evict(path: Path) -> None:
+    """Flushes a file, and drops it from the page cache. A file on a tmpfs stays in memory."""
+    with path.open("rb", buffering=0) as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def flush_and_reload(copy: Path) -> None:
     """Flushes a copied file, and reads it into the page cache again, one page at a time.
 
     Copying can leave a file cached in units (folios) of many pages. Linux then counts a whole unit as written when one
     of its pages changes, which would overstate the bytes that a store writes.
     """
+    evict(copy)
     with copy.open("rb", buffering=0) as file:
-        os.fsync(file.fileno())
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         while file.read(1 << 22):
             pass
