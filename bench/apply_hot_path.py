@@ -42,9 +42,9 @@ CASES = {
 }
 
 
-def open_machine(directory: Path) -> Machine:
+def open_machine(directory: Path, *, durable: bool = True) -> Machine:
     """Opens a state machine and raises it to the highest level (feature version), at which real clusters run."""
-    machine = Machine(Store(directory), node_id=NODE)
+    machine = Machine(Store(directory, durable=durable), node_id=NODE)
     for level in range(machine.level + 1, levels.HIGHEST + 1):
         command = command_pb2.Command(set_level={"level": level, "release": levels.RELEASE_OF_LEVEL[level]})
         entry = command_pb2.Entry(commands=[command.SerializeToString()]).SerializeToString()
@@ -58,8 +58,8 @@ class Bench:
     Commits the store after every `commit_every` operations, like a node under load.
     """
 
-    def __init__(self, directory: Path, commit_every: int) -> None:
-        self.machine = open_machine(directory)
+    def __init__(self, directory: Path, commit_every: int, *, durable: bool = True) -> None:
+        self.machine = open_machine(directory, durable=durable)
         self._commit_every = commit_every
         self._index = self.machine.applied_index
         self._since_commit = 0

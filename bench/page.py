@@ -95,6 +95,10 @@ def drain_s(point: Json) -> str:
     return f"{median(run['drain_s'] for run in point['runs']):.0f} s"
 
 
+def registered(point: Json) -> int:
+    return int(max(point["backlog"], point["registered"]))
+
+
 @block
 def headline() -> str:
     """Returns the README's figures: a table whose rows name their releases, because they come from separate runs."""
@@ -134,8 +138,8 @@ def headline() -> str:
             [kills],
         ),
         (
-            f"The *midnight*: {one['backlog']:,} jobs due in one second, for {one['workers']} workers whose handlers "
-            f"take {one['handler_ms']:g} ms",
+            f"The *midnight*: {one['backlog']:,} of {registered(one):,} registered jobs due in one second, for "
+            f"{one['workers']} workers whose handlers take {one['handler_ms']:g} ms",
             f"One node drains them in {drain_s(one)}, and three nodes in {drain_s(three)}. The target of {target_s} s "
             f"is {'missed' if missed else 'met'}.",
             runs_of([one, three]),
@@ -156,6 +160,7 @@ def midnight() -> str:
     rows = [
         (
             nodes(point["nodes"]),
+            f"{registered(point):,}",
             f"**{drain_s(point)}**",
             number(point["per_s"]),
             middle(point["runs"], lambda run: of_nodes(run["cpu_us_per_execution"])) + " µs",
@@ -163,8 +168,61 @@ def midnight() -> str:
         )
         for point in points
     ]
-    head = ("Cluster", "Time to drain", "Executions/s", "Node CPU per execution", "Node memory")
+    head = ("Cluster", "Registered jobs", "Time to drain", "Executions/s", "Node CPU per execution", "Node memory")
     return table("midnight.json", runs_of(points), head, rows)
+
+
+def late_s(late: Json | None, *names: str) -> str:
+    return " / ".join(number(late[name]) for name in names) + " s" if late else ""
+
+
+def ticks_note(result: Json) -> str:
+    return f" Of {result['ticks']:,} ticks, {result['lost']:,} were lost and {result['ran_twice']:,} ran twice."
+
+
+@block
+def day() -> str:
+    result = read("day.json")
+    phases = [result["phases"][name] for name in ("normal", "midnight", "after")]
+    figures: dict[str, Callable[[Json], str]] = {
+        "duration": lambda phase: f"{phase['seconds']:.0f} s",
+        "attempts per second": lambda phase: number(phase["attempts_per_s"]),
+        "lateness of ordinary ticks: p50 / p99 / maximum": lambda phase: late_s(phase["late_s"], "p50", "p99", "max"),
+        "node CPU, in cores": lambda phase: f"{of_nodes(phase['cpu_s']) / phase['seconds']:.2f}",
+        "node CPU per attempt": lambda phase: f"{number(of_nodes(phase['cpu_us_per_attempt']))} µs",
+        "stored executions at the end": lambda phase: number(phase["stored"]["last"]),
+        "node memory": lambda phase: f"{number(phase['node_mib'])} MiB",
+        "store on disk": lambda phase: f"{number(phase['state_mib'] / 1_024)} GiB",
+        "bytes written per attempt": lambda phase: number(of_nodes(phase["written_bytes_per_attempt"])),
+    }
+    rows = [(title, *map(figure, phases)) for title, figure in figures.items()]
+    drained = "did not drain" if result["drain_s"] is None else f"drained in **{result['drain_s']:.0f} s**"
+    note = (
+        f" The machine had {result['machine']['memory_gib']} GiB of memory. Retention kept executions for "
+        f"{result['age_s'] // 60} minutes, which makes {result['level']:,}. The midnight's {result['due']:,} jobs "
+        f"{drained}, and the stored executions {'returned' if result['is_level_again'] else 'did not return'} to their "
+        f"level.{ticks_note(result)}"
+    )
+    load = f"{result['jobs']:,} registered jobs, {result['rate']:,} due each second, on {nodes(result['nodes'])}"
+    return table("day.json", [result], (load, "Normal", "Midnight", "Afterwards"), rows, note)
+
+
+@block
+def day_operations() -> str:
+    result = read("day_operations.json")
+    titles = {
+        "backup": "take a backup",
+        "verify": "verify all nodes",
+        "restart": "restart a follower, until it has caught up",
+        "replace-disk": "replace a follower's disk, until it has caught up",
+        "replace-node": "add an empty node, and then remove a follower",
+    }
+    rows = [("no operation", "", late_s(result["phases"]["normal"]["late_s"], "p99", "max"))]
+    for name, outcome in result["operations"].items():
+        took = "failed" if "error" in outcome else f"{outcome['took_s']:.0f} s"
+        rows.append((titles[name], took, late_s(result["phases"][name]["late_s"], "p99", "max")))
+    load = f"{result['jobs']:,} jobs, {result['rate']:,} due each second, on {nodes(result['nodes'])}"
+    return table("day_operations.json", [result], (load, "Takes", "Lateness: p99 / maximum"), rows, ticks_note(result))
 
 
 @block

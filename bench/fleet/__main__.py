@@ -27,7 +27,7 @@ Output fields:
   process.
 * thread_cores: each node's cores, divided into its event loop, its core thread, gRPC's own threads and the others.
   Much of grpcio's work runs on the event loop, and counts there.
-* written_bytes_per_execution: what each node wrote to storage.
+* written_bytes_per_execution: the bytes of each server's write calls. A peer's may include its responses.
 * offered_per_s, sent_per_s: the sends that began, and that were accepted.
 * failed, send_ms, start_ms: of the sends that began, the number that failed, the time until they were accepted, and the
   time until their handlers started.

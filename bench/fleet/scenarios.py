@@ -31,6 +31,10 @@ _LOST = re.compile("the session is lost|says that the session is over")
 _LAPSED = re.compile("no node has renewed the session in time|cannot be renewed")
 
 
+def session_faults(logs: str) -> dict[str, int]:
+    return {"sessions_lost": len(_LOST.findall(logs)), "sessions_lapsed": len(_LAPSED.findall(logs))}
+
+
 @dataclass(frozen=True)
 class Checkout:
     """A source tree, and an interpreter in which it is installed."""
@@ -47,8 +51,8 @@ class Checkout:
     def version(self) -> str:
         return output_of(self.python, "-c", "from raftsched.version import VERSION; print(VERSION)").strip()
 
-    def go_workers(self) -> str:
-        return go_program("workers", self.root / "clients" / "go")
+    def go_workers(self, program: str = "workers") -> str:
+        return go_program(program, self.root / "clients" / "go")
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,13 +168,13 @@ class Run:
 
     def totals(self) -> dict[str, Any]:
         totals, status = self._meter.totals(), self._status()
-        logs = "".join(process.log_path.read_text() for process in self._meter.workers)
+        faults = session_faults("".join(process.log_path.read_text() for process in self._meter.workers))
         # A worker may not have learned yet that its session has ended.
         ended = self._first_sessions - {worker.session for worker in status.workers} if status else set()
         return {
             "sessions": len(status.workers) if status else None,
-            "sessions_lost": max(len(ended), len(_LOST.findall(logs))),
-            "sessions_lapsed": len(_LAPSED.findall(logs)),
+            **faults,
+            "sessions_lost": max(len(ended), faults["sessions_lost"]),
             **totals,
         }
 

@@ -73,12 +73,12 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
         if len(in_flight) > LEASES_IN_FLIGHT:
             oldest = in_flight.popleft()
             places = range(len(oldest.executions))
-            done += _report(bench, oldest, places[: len(places) // 2])
-            done += _report(bench, oldest, places[len(places) // 2 :])
+            done += report(bench, oldest, places[: len(places) // 2])
+            done += report(bench, oldest, places[len(places) // 2 :])
     bench.commit()
 
 
-def _report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
+def report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
     """Reports the lease's executions at the indexes `places`, as the handlers would.
 
     Returns the number of successes.

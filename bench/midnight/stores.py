@@ -5,11 +5,13 @@ Each checkout fills its own store, so this file also runs in another checkout's 
 
 import gc
 import itertools
+import os
 import pickle
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -104,6 +106,16 @@ def register_columns(bench: Bench, load: Load) -> None:
     create_columns(bench, commands(), load.registered)
 
 
+@contextmanager
+def filling(store: Path) -> Iterator[Bench]:
+    """Opens a state machine whose commits do not wait for the disk, and flushes its store at the end."""
+    bench = Bench(store, 500_000, durable=False)
+    with closing(bench.machine):
+        yield bench
+    with (store / "data.mdb").open("rb") as file:
+        os.fsync(file.fileno())
+
+
 def cached(store: Path, fill: Callable[[Path], object]) -> Path:
     """Returns `store`. If it is missing, `fill` creates it under another name, so that it never exists half filled."""
     if not store.exists():
@@ -118,9 +130,8 @@ def filled_store(load: Load, cache: Path) -> Path:
     """Returns the directory in `cache` with this release's store for the load. Fills the store if it is missing."""
 
     def fill(store: Path) -> None:
-        filling = Bench(store, 500_000)
-        (register_columns if load.traits == set(DEFAULT_TRAITS) else register)(filling, load)
-        filling.machine.close()
+        with filling(store) as bench:
+            (register_columns if load.traits == set(DEFAULT_TRAITS) else register)(bench, load)
 
     parts = (__version__, levels.HIGHEST, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
     return cached(cache / "_".join(map(str, parts)), fill)

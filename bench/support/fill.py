@@ -154,8 +154,8 @@ def evict(path: Path) -> None:
 def flush_and_reload(copy: Path) -> None:
     """Flushes a copied file, and reads it into the page cache again, one page at a time.
 
-    Copying can leave a file cached in units (folios) of many pages. Linux then counts a whole unit as written when one
-    of its pages changes, which would overstate the bytes that a store writes.
+    Copying can leave a file cached in units (folios) of many pages. A store's own reads and writes cache single
+    pages, so a run should begin with those.
     """
     evict(copy)
     with copy.open("rb", buffering=0) as file:

@@ -35,12 +35,12 @@ def flush_ms(directory: Path) -> dict[str, float]:
     return percentiles_ms(durations)
 
 
-def commit() -> str:
-    """Returns the commit of the working tree, with "+" if there are uncommitted changes. Empty outside of git."""
+def commit(root: Path = ROOT) -> str:
+    """Returns the commit of a working tree, with "+" if there are uncommitted changes. Empty outside of git."""
     if shutil.which("git") is None:
         return ""
     git_command = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
-    done = subprocess.run(git_command, cwd=ROOT, capture_output=True, text=True, check=False)
+    done = subprocess.run(git_command, cwd=root, capture_output=True, text=True, check=False)
     return done.stdout.strip()
 
 

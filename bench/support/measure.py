@@ -16,7 +16,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """A process's counters: its CPU time, and the bytes that it has written to and read from storage."""
+    """A process's counters: its CPU time, the bytes of its write calls, and the bytes that it has read from storage.
+
+    The kernel's count of bytes written to storage is of no use: it adds a whole folio when one page of it changes.
+    A node's write calls go almost only to its files, since it uses `send` on sockets.
+    """
 
     pid: int
     cpu_s: float
@@ -42,7 +46,7 @@ def read_process(pid: int) -> Reading:
     for one in (process, *process.children(recursive=True)):
         times, disk = one.cpu_times(), one.io_counters()
         cpu_s += times.user + times.system
-        written += disk.write_bytes
+        written += disk.write_chars
         read += disk.read_bytes
     return Reading(pid, cpu_s, written, read)
 

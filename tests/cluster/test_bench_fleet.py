@@ -3,28 +3,11 @@
 import json
 from pathlib import Path
 
-import pytest
-
-from bench.compare.packages import CACHE_VARIABLE
 from bench.fleet import results
 from bench.fleet.meter import seconds_to_rate
-from bench.fleet.point import Point, go_program
-from bench.fleet.scenarios import Checkout, Raftsched
-from tests.conformance.builds import FAST_BUILD_ENVIRONMENT, go_project
-
-
-class BuiltCheckout(Checkout):
-    def go_workers(self) -> str:
-        """Builds in the conformance suite's project, for which Go has already compiled the SDK."""
-        return go_program("workers", go_project())
-
-
-@pytest.fixture
-def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Raftsched:
-    # The tests of one process share the built program, so it must outlive a test's directory.
-    for name, value in {**FAST_BUILD_ENVIRONMENT, CACHE_VARIABLE: str(tmp_path.parent)}.items():
-        monkeypatch.setenv(name, value)
-    return Raftsched(BuiltCheckout(), tmp_path / "stores")
+from bench.fleet.point import Point
+from bench.fleet.scenarios import Raftsched
+from tests.cluster.bench_system import system as system
 
 
 def test_every_accepted_send_runs_once(system: Raftsched, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-// The options and the handler that workers.go and peers.go share.
+// The options and the handler that workers.go, day.go and peers.go share.
 package main
 
 import (
