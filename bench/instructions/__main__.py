@@ -10,6 +10,9 @@ Both sides run the working tree's loads on their own src/. The exit code is 1 if
 Loads:
 * midnight: the state machine fires and drains the mixed workload of bench.midnight.
 * services: the state machine drains a backlog of 50 services, each with its own queues, handlers and workers.
+* removal-by-age: the state machine removes the expired executions of recurring jobs, and compacts their blocks.
+* removal-of-one-offs: the same for one-offs, with their jobs.
+* removal-by-budget, removal-by-count: the same for recurring jobs, for the size budget and for `max_executions`.
 * sends: a node takes single sends from 200 senders at a time.
 * lone-job: a node runs one job at a time, from its request to the confirmation of its acknowledgement.
 
@@ -38,6 +41,10 @@ from bench.instructions.counting import CannotCount, Side, find_commit, require_
 LOADS = {
     "midnight": (24_000, "execution"),
     "services": (12_000, "execution"),
+    "removal-by-age": (8_000, "execution"),
+    "removal-of-one-offs": (4_000, "execution"),
+    "removal-by-budget": (4_000, "execution"),
+    "removal-by-count": (4_000, "execution"),
     "sends": (1_000, "send"),
     "lone-job": (40, "job"),
 }

@@ -13,13 +13,24 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import raftsched
-from bench.instructions import node_loads, state_loads
+from bench.instructions import node_loads, removal_loads, state_loads
 from bench.instructions.parts import Parts
 
-FILLS = {"midnight": state_loads.fill_midnight, "services": state_loads.fill_services}
+FILLS = {
+    "midnight": state_loads.fill_midnight,
+    "services": state_loads.fill_services,
+    "removal-by-age": removal_loads.fill_by_age,
+    "removal-of-one-offs": removal_loads.fill_one_offs,
+    "removal-by-budget": removal_loads.fill_by_budget,
+    "removal-by-count": removal_loads.fill_by_count,
+}
 RUNS = {
     "midnight": state_loads.run_midnight,
     "services": state_loads.run_services,
+    "removal-by-age": removal_loads.run_by_age,
+    "removal-of-one-offs": removal_loads.run_one_offs,
+    "removal-by-budget": removal_loads.run_by_budget,
+    "removal-by-count": removal_loads.run_by_count,
     "sends": node_loads.run_sends,
     "lone-job": node_loads.run_lone_job,
 }

@@ -32,7 +32,7 @@ SERVICES, WORKERS_PER_SERVICE, SLOTS = 50, 10, 16
 ROUND_MS = 100
 
 
-def _open_counted(store: Path, parts: Parts) -> Bench:
+def open_counted(store: Path, parts: Parts) -> Bench:
     add_machine_parts(parts)
     with patch.object(apply_hot_path, "Store", partial(Store, map_size=MAP_BYTES)):
         return Bench(store, COMMIT_EVERY)
@@ -49,7 +49,7 @@ def fill_midnight(store: Path, size: int) -> None:
 
 
 def run_midnight(store: Path, size: int, parts: Parts) -> None:
-    bench = _open_counted(store, parts)
+    bench = open_counted(store, parts)
     with closing(bench.machine):
         with parts.counting():
             drain(bench, _midnight(size), LEASE_SIZE)
@@ -121,7 +121,7 @@ def _acks(leases: Sequence[Leased], now_ms: int) -> list[Command]:
 
 
 def run_services(store: Path, size: int, parts: Parts) -> None:
-    with closing(machine := _open_counted(store, parts).machine):
+    with closing(machine := open_counted(store, parts).machine):
         sessions, now_ms, number = sorted(machine.sessions), START_MS, 0
         # The leases of the last two rounds.
         running: deque[list[Leased]] = deque([[], []])

@@ -51,9 +51,9 @@ class CountingBench(Bench):
             self.pages.count()
 
 
-def drain(bench: Bench, load: Load, lease_size: int) -> None:
+def drain(bench: Bench, load: Load, lease_size: int, due_ms: int = DUE_MS) -> None:
     """Runs all due executions, with the sequence of commands that a node and two busy workers would produce."""
-    bench.now_ms = DUE_MS
+    bench.now_ms = due_ms
     opening = command_pb2.Command(open_session={"worker": "bench", "queues": QUEUES, "ttl_ms": 3_600_000})
     opened = bench.apply("other", opening, 0)
     assert isinstance(opened, SessionOpened)
@@ -61,7 +61,7 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
     queues, done, shards = deque(QUEUES), 0, range(keys.SHARDS)
     while done < load.due:
         bench.now_ms += max(1, 1_000 * lease_size // PACE_PER_S)
-        assert bench.now_ms < DUE_MS + 1_200_000, f"only {done} of {load.due} executions ran"
+        assert bench.now_ms < due_ms + 1_200_000, f"only {done} of {load.due} executions ran"
         if (bench.machine.next_due_ms(shards) or keys.MAX_MS) <= bench.now_ms:
             fired = bench.apply("fire", command_pb2.Command(fire={"shards": shards, "limit": FIRE_LIMIT}), 0)
             assert isinstance(fired, Fired)

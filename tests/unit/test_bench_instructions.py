@@ -44,6 +44,10 @@ fn=PyObject_Call
     [
         ("midnight", 150, {"fire", "lease", "acknowledge", "fail", "entry", "commit"}),
         ("services", 150, {"lease", "acknowledge", "entry", "commit"}),
+        ("removal-by-age", 15, {"reclaim", "entry", "commit"}),
+        ("removal-of-one-offs", 15, {"reclaim", "entry", "commit"}),
+        ("removal-by-budget", 15, {"evict", "entry", "commit"}),
+        ("removal-by-count", 15, {"reclaim", "entry", "commit"}),
         ("sends", 10, NODE_PARTS),
         ("lone-job", 3, NODE_PARTS | {"lease", "acknowledge"}),
     ],

@@ -114,12 +114,17 @@ class LeaderDuties:
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
     def poll(
-        self, live_nodes: Mapping[int, int], grace_ms: int = 0, deferred: Deferred = NONE_DEFERRED
+        self,
+        live_nodes: Mapping[int, int],
+        grace_ms: int = 0,
+        deferred: Deferred = NONE_DEFERRED,
+        *,
+        is_overloaded: bool = False,
     ) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
-        take. Sessions and run timeouts expire `grace_ms` late.
+        take. Sessions and run timeouts expire `grace_ms` late. `is_overloaded` is about this node (load.py).
         """
         now_s = self._clock.monotonic()
         if not self._started:
@@ -134,7 +139,7 @@ class LeaderDuties:
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
             self._expire(now_s, grace_ms, deferred),
-            self._reclaim.poll(now_s),
+            self._reclaim.poll(now_s, is_overloaded=is_overloaded),
             self._dead_letters.poll(now_s),
             self._sweep.poll(now_s),
         ]

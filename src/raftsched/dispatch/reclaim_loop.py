@@ -4,6 +4,10 @@ Each Reclaim is one *slice*. From level 4 on, the expiry index says when somethi
 proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many slices, and slow
 down while they find nothing.
 
+On a busy node, a command waits for a whole round, and one slice for each round would fall behind. So the loop proposes
+several at once, in proportion to the executions that have fired meanwhile. While the node is overloaded, it goes back
+to one, until it is YIELD_MS behind.
+
 Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
 the core thread.
 """
@@ -30,10 +34,13 @@ SCANNING_WAIT_S = 0.25
 # threshold is half of LIMIT, because a slice also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
-# Slices also speed up when the oldest *check*, an item that the expiry index lists for examination, is overdue by more
-# than this. A shorter lag is tolerated: a burst of executions adds a check for each job with `max_executions`, and
-# those checks should not compete with the burst.
+# Slices also speed up when they are this far behind. A shorter lag is tolerated: a burst of executions adds a *check*,
+# an item in the expiry index, for each job with `max_executions`, and those checks should not compete with the burst.
 MOST_LAG_MS = 30_000
+# While slices are full of executions, they examine this many for each one that fires, in up to so many slices at once.
+# Slices that mostly count for `max_executions` take far longer, so they go one at a time.
+EXAMINED_PER_FIRED, MOST_SLICES = 2, 16
+YIELD_MS = 300_000
 # Removals are logged at most this often.
 LOG_EVERY_S = 60.0
 # The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
@@ -53,14 +60,20 @@ class ReclaimViews(MachineViews, Protocol):
 
 
 class ReclaimLoop:
-    """Paces the Reclaim commands, one in flight at a time. `LeaderDuties` calls `poll` while this node leads."""
+    """Paces the Reclaim commands. `LeaderDuties` calls `poll` while this node leads."""
 
     def __init__(self, *, machine: ReclaimViews, submit: Submit, clock: Clock, settings: RetentionSettings) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
         self._settings = settings
-        self._in_flight = False
+        # The number of slices in flight, and the results of those that were proposed with them and have ended.
+        self._in_flight = 0
+        self._results: list[Result] = []
+        # The cluster's count of executions when the latest slices were proposed.
+        self._fired = 0
+        # How far behind the latest slices have left retention; None unless they were full of executions.
+        self._lag_ms: int | None = None
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
         # The current pause after a slice that removed rows.
@@ -73,8 +86,8 @@ class ReclaimLoop:
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
         self._is_over_quota = False
 
-    def poll(self, now_s: float) -> float | None:
-        """Proposes the next slice if it is due.
+    def poll(self, now_s: float, *, is_overloaded: bool = False) -> float | None:
+        """Proposes the next slices if they are due.
 
         Returns the seconds until the next call, or None to wait for the result.
         """
@@ -90,7 +103,7 @@ class ReclaimLoop:
         if not self._machine.reclaim_is_due(self._settings, max(self._clock.wall_ms(), self._machine.now_ms)):
             self._not_before_s = now_s + IDLE_WAIT_S
             return IDLE_WAIT_S
-        self._in_flight = True
+        self._in_flight, self._fired = self._count_slices(is_overloaded), self._machine.counters.executions
         reclaim = command_pb2.Reclaim(
             limit=LIMIT,
             age_ms=self._settings.age_ms,
@@ -100,17 +113,30 @@ class ReclaimLoop:
             audit_records=self._settings.audit_records,
             event_age_ms=self._settings.event_age_ms,
         )
-        self._submit(command_pb2.Command(reclaim=reclaim), LIMIT, self._on_result)
+        for _ in range(self._in_flight):
+            self._submit(command_pb2.Command(reclaim=reclaim), LIMIT, self._on_result)
         return None
 
-    def _on_result(self, result: Result) -> None:
-        self._in_flight = False
-        self._not_before_s = self._clock.monotonic() + self._wait_s(result)
+    def _count_slices(self, is_overloaded: bool) -> int:
+        if self._lag_ms is None or (is_overloaded and self._lag_ms < YIELD_MS):
+            return 1
+        fired = max(0, self._machine.counters.executions - self._fired)
+        return min(1 + EXAMINED_PER_FIRED * fired // LIMIT, MOST_SLICES)
 
-    def _wait_s(self, result: Result) -> float:
+    def _on_result(self, result: Result) -> None:
+        self._in_flight -= 1
+        self._results.append(result)
+        if not self._in_flight:
+            results, self._results = self._results, []
+            self._not_before_s = self._clock.monotonic() + self._wait_s(results)
+
+    def _wait_s(self, results: list[Result]) -> float:
+        applied, result, self._lag_ms = [one for one in results if isinstance(one, Reclaimed)], results[-1], None
+        self._unlogged_rows += sum(one.removed for one in applied)
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
-        self._unlogged_rows += result.removed
+        if not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied):
+            self._lag_ms = result.lag_ms
         if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:

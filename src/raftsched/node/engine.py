@@ -309,7 +309,8 @@ class Engine:
         waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
         waits += self._readiness.poll(now_s), links_wait_s
         self._timings.poll(now_s, is_draining=self._draining)
-        self._notes.note_own_load(self.rounds.delay_ms(), now_s, is_overloaded=self.rounds.load.is_overloaded(now_s))
+        is_overloaded = self.rounds.load.is_overloaded(now_s)
+        self._notes.note_own_load(self.rounds.delay_ms(), now_s, is_overloaded=is_overloaded)
         if self.replica.is_leader:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
@@ -320,7 +321,8 @@ class Engine:
                 waits.append(bulk_wait_s)
             # The freeze may have begun within this poll, and the duties are about to expire sessions.
             self._check_for_freeze()
-            waits.append(self._duties.poll(self._live_nodes(now_s), late_ms, self._deferred_timers(now_s)))
+            live_nodes, deferred = self._live_nodes(now_s), self._deferred_timers(now_s)
+            waits.append(self._duties.poll(live_nodes, late_ms, deferred, is_overloaded=is_overloaded))
             waits.append(self._eviction.poll(now_s))
             self._notes.budget = self._eviction.status
         self._forecast_disk(now_s)

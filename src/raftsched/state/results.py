@@ -276,13 +276,15 @@ class Reclaimed:
     """The result of one slice of Reclaim, which deletes expired executions and jobs, or of Sweep.
 
     `removed` counts the rows removed, without the rows that belong to them, such as payloads. `done` says whether the
-    slice completed a pass over the store, or left nothing that is due. `lag_ms` is how long the oldest check of the
-    expiry index has been due; it is None for a slice of a pass.
+    slice completed a pass over the store, or left nothing that is due. `lag_ms` is how long the oldest execution or
+    check that is left has been due; it is None for a slice of a pass.
     """
 
     removed: int
     done: bool
     lag_ms: int | None = None
+    # The executions that the slice has examined, from level 4 on.
+    examined: int = 0
 
 
 class Evicted(NamedTuple):

@@ -1,17 +1,21 @@
 """The retention loop paces its steps, and idles while nothing has expired."""
 
 import logging
+from dataclasses import replace
 
 import pytest
 
 from raftsched.dispatch.reclaim_loop import (
     FAILED_WAIT_S,
     IDLE_WAIT_S,
+    LIMIT,
     LONGEST_PASS_WAIT_S,
     MOST_LAG_MS,
+    MOST_SLICES,
     PASS_WAIT_S,
     REMOVING_WAIT_S,
     SCANNING_WAIT_S,
+    YIELD_MS,
     ReclaimLoop,
 )
 from raftsched.model.errors import InvalidField, NoQuorum
@@ -89,6 +93,39 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
         bench.clock.now_s += bench.poll() or 0.0
         old += 20_000 * (bench.clock.now_s - began_s) - removed
     assert old < 10_000
+
+
+def lags_s(bench: Bench, seconds: int, *, is_overloaded: bool = False, examined: int = LIMIT) -> list[float]:
+    """Runs rounds of 200 ms while 30,000 executions a second fire, and as many expire. Returns the lag after each."""
+    per_s, expired, found = 30_000, 0, []
+    for _ in range(5 * seconds):
+        bench.loop.poll(bench.clock.now_s, is_overloaded=is_overloaded)
+        bench.clock.now_s += 0.2
+        bench.machine.counters = replace(bench.machine.counters, executions=bench.machine.counters.executions + 6_000)
+        expired += 6_000
+        assert len(bench.submitted.waiting) <= MOST_SLICES
+        while bench.submitted.waiting:
+            expired -= (removed := min(expired, examined))
+            bench.submitted.resolve(Reclaimed(removed, not expired, 1_000 * expired // per_s, examined=removed))
+        bench.clock.now_s += REMOVING_WAIT_S
+        found.append(expired / per_s)
+    return found
+
+
+def test_removal_keeps_up_although_each_slice_waits_for_a_long_round() -> None:
+    assert max(lags_s(Bench(), 60)) < 2 * IDLE_WAIT_S
+
+
+def test_removal_yields_to_an_overload_for_five_minutes_and_then_catches_up() -> None:
+    bench = Bench()
+    assert max(lags_s(bench, 600, is_overloaded=True)) == pytest.approx(YIELD_MS / 1_000, abs=1)
+    assert lags_s(bench, 300)[-1] < 2 * IDLE_WAIT_S
+
+
+def test_slices_that_are_busy_with_other_checks_go_one_at_a_time() -> None:
+    bench = Bench()
+    lags_s(bench, 10, examined=LIMIT // 3)
+    assert len(bench.submitted.commands) == 50
 
 
 def test_nothing_is_proposed_while_nothing_has_expired() -> None:

@@ -27,6 +27,7 @@ from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel
 from raftsched.store import arrays, keys, rows
 from raftsched.store.cursors import first_keys
 from raftsched.store.executions import families
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.store.records import tombstones
@@ -150,7 +151,7 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int, deferre
 
 def _remove_executions(context: ApplyContext, gone: dict[bytes, bytes]) -> None:
     execution_keys = sorted(gone)
-    removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
+    removal.remove_executions(context, ExecutionBatch.of_rows(execution_keys, [gone[key] for key in execution_keys]))
 
 
 def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:

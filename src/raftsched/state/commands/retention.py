@@ -12,7 +12,8 @@ may override. Reclaim reads only what is due, from three sources. Each has its o
 # The leader removes old data through commands. All nodes must remove the same rows at the same log index, so retention
 # works through commands. The expiry index holds only hints, so that an update or a delete need not correct it.
 
-from collections.abc import Callable, Iterator
+from bisect import bisect_left
+from collections.abc import Callable
 from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
@@ -24,9 +25,10 @@ from raftsched.state.rules import audit, expiry, key_sets
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import generated_ids, idempotency_keys
 from raftsched.state.rules.retention import expired_executions, old_events, reindexing
-from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of, past_ms
+from raftsched.state.rules.retention.ages import Defaults, corrected_fired_ms, corrected_ms, defaults_of, past_ms
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import beyond_gap, count_removed
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys, sweep_rows
@@ -56,14 +58,16 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     tombstones.forget_old(context.writer, context.now_ms, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
+    work = _Slice(context, defaults, limit)
     if not context.rewind.phase:
         before = count_ever_removed(context)
-        removed += _Slice(context, defaults, limit).run()
+        removed += work.run()
         request_sweep(context, before)
     # Removed jobs leave work in the dependency queue, which may add checks for their downstreams.
     has_more = is_due(context, command, context.now_ms) or (removed > 0 and not context.graph.is_empty)
-    due_ms, _ = _first_check(context, defaults.age_ms, context.now_ms) or (context.now_ms, b"")
-    return Reclaimed(removed, done=not has_more, lag_ms=context.now_ms - due_ms)
+    due_ms = _due_since_ms(context, defaults.age_ms, context.now_ms)
+    lag_ms = 0 if due_ms is None else context.now_ms - due_ms
+    return Reclaimed(removed, done=not has_more, lag_ms=lag_ms, examined=work.examined)
 
 
 def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
@@ -79,9 +83,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
     if any(buckets.has_full(now_ms) for buckets in context.limits.buckets) or context.limits.circuits.expired(now_ms):
         return True
     return not context.rewind.phase and (
-        reindexing.is_in_progress(context)
-        or _first_check(context, settings.age_ms, now_ms) is not None
-        or next(_at_default_age(context, settings.age_ms, now_ms), None) is not None
+        reindexing.is_in_progress(context) or _due_since_ms(context, settings.age_ms, now_ms) is not None
     )
 
 
@@ -159,14 +161,37 @@ def _first_check(context: ApplyContext, age_ms: int, now_ms: int) -> tuple[int, 
     return min(found, default=None)
 
 
-def _at_default_age(context: ApplyContext, age_ms: int, now_ms: int) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the executions from the cursor on that fired at least `age_ms` ago."""
-    start = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL) or keys.NO_EXECUTION
-    for execution_key, execution_row in context.executions.scan(start) if age_ms else ():
-        fired_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
-        if fired_ms + age_ms > now_ms and corrected_ms(context, execution_key, fired_ms) + age_ms > now_ms:
-            return
-        yield execution_key, execution_row
+def _at_default_age(context: ApplyContext, age_ms: int, now_ms: int, limit: int) -> ExecutionBatch:
+    """Returns up to `limit` executions from the cursor on, before the first that fired less than `age_ms` ago."""
+    executions = context.executions
+
+    def is_young(execution: int) -> bool:
+        return bool(corrected_fired_ms(context, executions.read(arrays.ints([execution]))).item() + age_ms > now_ms)
+
+    if not age_ms:
+        return ExecutionBatch.joined([])
+    ids = executions.ids_from(_cursor(context), limit)
+    # Times ascend with ids, so a search avoids reading the young executions. Clock rewinds may disturb that order.
+    if len(ids) and is_young(ids.item(-1)):
+        ids = ids[: bisect_left(ids, True, hi=len(ids) - 1, key=is_young)]
+    found = executions.read(ids)
+    young = (corrected_fired_ms(context, found) + age_ms > now_ms).nonzero()[0]
+    return found.part(0, young.item(0)) if len(young) else found
+
+
+def _cursor(context: ApplyContext) -> int:
+    """Returns the id from which on the executions have yet to be examined at the default age."""
+    return int.from_bytes(context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL) or b"")
+
+
+def _due_since_ms(context: ApplyContext, age_ms: int, now_ms: int) -> int | None:
+    """Returns the time at which the oldest check, or the cursor's next execution, came due. None if none is due."""
+    times_ms = [check[0]] if (check := _first_check(context, age_ms, now_ms)) else []
+    if age_ms and (oldest := next(context.executions.scan(keys.pack_id(_cursor(context)), needs_tails=False), None)):
+        execution_key, execution_row = oldest
+        due_ms = corrected_ms(context, execution_key, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)) + age_ms
+        times_ms += [due_ms] if due_ms <= now_ms else []
+    return min(times_ms, default=None)
 
 
 class _Slice:
@@ -179,6 +204,8 @@ class _Slice:
         self._execution_keys: list[bytes] = []
         self._jobs = JobExaminer(context, defaults, limit)
         self._removed_sessions = 0
+        # The number of executions in the batch, after `run`.
+        self.examined = 0
 
     def run(self) -> int:
         """Returns the number of rows removed."""
@@ -188,13 +215,14 @@ class _Slice:
             self._take_check(key)
         if self._left > 0:
             reindexing.index_some(context, self._left)
-        found = list(islice(_at_default_age(context, age_ms, context.now_ms), self._limit))
-        if found:
-            last, _ = found[-1]
-            following = keys.pack_id(keys.unpack_id(last) + 1)
+        if found := _at_default_age(context, age_ms, context.now_ms, self._limit):
+            following = keys.pack_id(found.ids.item(-1) + 1)
             context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
-        found += context.executions.get_many(self._execution_keys)
-        removed = self._removed_sessions + self._jobs.finish()
+        if self._execution_keys:
+            checked, _ = context.executions.find(arrays.unpack(b"".join(self._execution_keys)))
+            found = ExecutionBatch.joined([found, checked])
+            found = found.take(arrays.last_positions(found.ids))
+        self.examined, removed = len(found), self._removed_sessions + self._jobs.finish()
         return removed + expired_executions.examine(context, self._defaults, found, self._limit)
 
     def _take_check(self, key: bytes) -> None:

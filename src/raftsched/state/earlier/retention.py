@@ -34,6 +34,7 @@ from raftsched.state.rules.retention.ages import (
 from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
@@ -228,7 +229,7 @@ def _remove_expired_executions(
             gaps.remove(execution_key, execution_row)
     if gone:
         gaps.write()
-        remove_executions(context, list(gone), list(gone.values()))
+        remove_executions(context, ExecutionBatch.of_rows(list(gone), list(gone.values())))
         over = {}
         for execution_key, execution_row in gone.items():
             packed_job = execution_row[rows.EXECUTION_JOB]

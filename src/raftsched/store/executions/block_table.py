@@ -14,9 +14,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import compress
 from operator import attrgetter, not_
 
+import numpy as np
+
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, keys
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Records
 from raftsched.store.checksums.layout import CHUNK_BYTES
 from raftsched.store.environment import Reads
 from raftsched.store.executions import blocks, values
@@ -30,6 +32,9 @@ from raftsched.store.writer import Writer
 INLINE_RESULT_BYTES, INLINE_ERRORS_BYTES = 64, 512
 # The work of a slice is counted in records. Rewriting a block has this fixed cost, and so many bytes count as a record.
 BLOCK_COST, BYTES_PER_RECORD = 64, 512
+
+# What can be said about a stored result without reading it. It `is_apart` if the block has only its Reference.
+RESULT_SUMMARY = np.dtype([("size_bytes", np.int64), ("is_apart", np.bool_), ("has_value", np.bool_)])
 
 # So much of a large row is on its first page.
 _FIRST_PAGE_BYTES = CHUNK_BYTES
@@ -88,6 +93,26 @@ class BlockReader:
         start, stop, is_reference = block.result_place(block.position(execution_key))
         return Reference(self._between(number, block, start, stop)).value_bytes if is_reference else stop - start
 
+    def result_summaries(self, number: int, ids: Ints) -> Records:
+        """Returns the RESULT_SUMMARY of each of these executions."""
+        block, found = self._get_undecoded(number), np.empty(len(ids), RESULT_SUMMARY)
+        starts, stops, is_apart = block.result_places(block.positions(ids))
+        sizes = stops - starts
+        has_value = sizes > 1
+        # A result of one byte has only its encoding, and has no value if that is 0.
+        if len(unclear := (is_apart | (sizes == 1)).nonzero()[0]):
+            first = arrays.smallest(starts[unclear])
+            part = self._between(number, block, first, arrays.largest(stops[unclear]))
+            has_value[unclear] |= np.frombuffer(part, np.uint8)[starts[unclear] - first] != 0
+            places = zip((starts[is_apart] - first).tolist(), (stops[is_apart] - first).tolist(), strict=True)
+            sizes[is_apart] = [Reference(part[start:stop]).value_bytes for start, stop in places]
+        found["size_bytes"], found["is_apart"], found["has_value"] = sizes, is_apart, has_value
+        return found
+
+    def _get_undecoded(self, number: int) -> ExecutionBlock:
+        """Like `get`, for a caller that decodes neither all records nor any errors."""
+        return self.get(number)
+
     def results(self, number: int, block: ExecutionBlock) -> list[bytes]:
         """Returns the stored result, or its Reference, of each of the block's executions."""
         if len(block.value) < _FIRST_PAGE_BYTES:
@@ -116,23 +141,25 @@ class BlockWriter(BlockReader):
         # The highest number in the table, or 0 if it is empty. `_put_row` and `_delete_rows` keep it current.
         self.newest = self._find_newest()
         # Until a backlog is in the execution cache, a fair lease reads one row each from about as many blocks as there
-        # are tenants, and the next lease reads the same blocks. This caches those without errors. Invariant: `_put_row`
-        # and `_delete_rows` drop the block they change.
+        # are tenants, and the next lease reads the same blocks. So do the slices that remove a backlog in order of id.
+        # This caches them. Invariant: `_put_row` and `_delete_rows` drop the block they change.
         self._row_cache: dict[int, ExecutionBlock] = {}
         # The bytes that have entered that cache since it was last emptied.
         self._row_cache_bytes = 0
 
     def rows(self, number: int, execution_keys: Sequence[bytes]) -> list[bytes]:
+        block = self._get_undecoded(number)
+        return super().rows(number, execution_keys) if block.errors_bytes else list(map(block.row, execution_keys))
+
+    def _get_undecoded(self, number: int) -> ExecutionBlock:
         if (block := self._row_cache.get(number)) is None:
             # The object is not that of `get`, whose users decode all its records into memory.
             block = ExecutionBlock(self._records_part(number))
-            if block.errors_bytes:
-                return super().rows(number, execution_keys)
             if self._row_cache_bytes > _ROW_CACHE_BYTES:
                 self._row_cache, self._row_cache_bytes = {}, 0
             self._row_cache[number] = block
-            self._row_cache_bytes += len(block.value) + _OBJECT_BYTES
-        return list(map(block.row, execution_keys))
+            self._row_cache_bytes += len(block.value) + keys.ID_BYTES * block.count + _OBJECT_BYTES
+        return block
 
     def _find_newest(self) -> int:
         cursor = self._writer.cursor(self._table)

@@ -26,7 +26,7 @@ import numpy as np
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.arrays import Ints, Records
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 from raftsched.store.executions.values import REFERENCE_BYTES, Reference
@@ -245,6 +245,14 @@ class ExecutionBlock:
         first_at = self._results_at + _RESULT_END.itemsize * self.count
         start, end = ends[position - 1] if position else 0, ends[position]
         return first_at + start % _IS_REFERENCE, first_at + end % _IS_REFERENCE, end >= _IS_REFERENCE
+
+    def result_places(self, positions: Ints) -> tuple[Ints, Ints, Mask]:
+        """Like `result_place`, for each position."""
+        ends = np.zeros(self.count + 1, np.int64)
+        if self._results_at < len(self.value):
+            ends[1:] = np.frombuffer(self.value, _RESULT_END, self.count, self._results_at)
+        offsets = ends % _IS_REFERENCE + (self._results_at + _RESULT_END.itemsize * self.count)
+        return offsets[positions], offsets[1:][positions], ends[1:][positions] >= _IS_REFERENCE
 
     def results(self, whole: bytes) -> list[bytes]:
         """Returns each execution's stored result or its Reference, given the whole packed block."""

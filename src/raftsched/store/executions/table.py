@@ -6,24 +6,23 @@ execution is in both places. writing.py has the writes.
 
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
+from itertools import islice
 
 import numpy as np
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, keys, rows
-from raftsched.store.arrays import Ints, Mask
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions import shared_results, values
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.block_table import BlockReader
+from raftsched.store.executions.block_table import RESULT_SUMMARY, BlockReader
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
 from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
-# The stored results of a handler that has returned no value.
-EMPTY_RESULTS = (b"", bytes(1))
 # Replaces a stored result that the size budget has removed. No ResultEncoding has this number. From level 6 on.
 REMOVED_RESULT = b"\xff"
 
@@ -41,7 +40,7 @@ class ExecutionReader:
         """Returns an execution's row, or None if it does not exist."""
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.rows(pointer >> STATUS_BITS, (execution_key,))[0]
-        return self.earlier.get(execution_key)
+        return self.earlier.get(execution_key) if self.earlier.has_any else None
 
     def get_many(self, execution_keys: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, row) for the executions that exist."""
@@ -119,16 +118,15 @@ class ExecutionReader:
             return self._blocks.result(pointer >> STATUS_BITS, execution_key)
         return self.earlier.result(execution_key)
 
-    def results_or_references(self, ids: Ints) -> dict[int, bytes]:
-        """Returns the stored results of these existing executions, with a Reference for each that lies apart."""
-        found: dict[int, bytes] = {}
+    def result_summaries(self, ids: Ints) -> Records:
+        """Returns the RESULT_SUMMARY (block_table.py) of each of these existing executions."""
+        found = np.zeros(len(ids), RESULT_SUMMARY)
         for number, at in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS):
-            wanted = ids[at].tolist()
-            if number and len(wanted) >= FEW:
-                results = self._blocks.results(number, block := self._blocks.get(number))
-                found.update(zip(wanted, map(results.__getitem__, block.positions(ids[at]).tolist()), strict=True))
+            if number:
+                found[at] = self._blocks.result_summaries(number, ids[at])
             else:
-                found.update({one: self._result_or_reference(keys.pack_id(one)) for one in wanted})
+                sizes = arrays.ints([*map(self.earlier.result_bytes, arrays.as_keys(ids[at]))])
+                found["size_bytes"][at], found["has_value"][at] = sizes, sizes > 1
         return found
 
     def result_bytes(self, execution_key: bytes) -> int:
@@ -144,6 +142,16 @@ class ExecutionReader:
     def scan(self, start: bytes = b"", *, needs_tails: bool = True) -> Iterator[tuple[bytes, bytes]]:
         """Yields (key, row) in order of id, from the key `start` on. Nothing may be written during the scan."""
         return merge(self.earlier.scan(start), self._scan_blocks(int.from_bytes(start), needs_tails))
+
+    def ids_from(self, first: int, limit: int) -> Ints:
+        """Returns the lowest `limit` existing ids from `first` on."""
+        earlier = [keys.unpack_id(key) for key, _ in islice(self.earlier.scan(keys.pack_id(first)), limit)]
+        parts, count = [arrays.ints(earlier)], 0
+        for ids in self._pointers.ids_from(first):
+            parts.append(ids)
+            if (count := count + len(ids)) >= limit:
+                break
+        return arrays.ascending(np.concatenate(parts))[:limit]
 
     def _scan_blocks(self, first: int, needs_tails: bool) -> Iterator[tuple[bytes, bytes]]:
         for ids in self._pointers.ids_from(first):

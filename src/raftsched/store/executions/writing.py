@@ -116,6 +116,10 @@ class Executions(ExecutionReader):
         self.flush()
         return super().scan(start, needs_tails=needs_tails)
 
+    def ids_from(self, first: int, limit: int) -> Ints:
+        self.flush()
+        return super().ids_from(first, limit)
+
     # --- writing ---
 
     def append(self, batch: ExecutionBatch) -> None:

@@ -8,11 +8,11 @@ from itertools import accumulate, pairwise
 
 import numpy as np
 
-from raftsched.store import arrays, keys, rows
+from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.environment import Reads
 from raftsched.store.jobs import job_table
-from raftsched.store.jobs.job_table import ENTRY_BYTES, PAGE_IDS
+from raftsched.store.jobs.job_table import ENTRY_BYTES, HEAD_BYTES, PAGE_IDS
 from raftsched.store.writer import Writer
 
 # An entry of a page. rows.py explains the fields of the head.
@@ -85,11 +85,20 @@ class JobHeads:
         writer.put_many_noted(writer.tables.job_heads, pages.keys, values)
 
 
+def read(reads: Reads, jobs: Ints) -> Records:
+    """Returns the ENTRY of each job, which is all zeros if the job does not exist. It works at every level."""
+    pages = _Pages(reads, jobs)
+    if False not in pages.has_entry.tobytes():
+        return pages.entries.take(pages.places)
+    found = np.zeros(len(jobs), ENTRY)
+    found[pages.has_entry] = pages.entries.take(pages.places[pages.has_entry])
+    job_rows = job_table.get_each(reads, arrays.as_keys(jobs[~pages.has_entry]))
+    entries = [(job_row or b"")[:HEAD_BYTES].rjust(ENTRY_BYTES, b"\0") for job_row in job_rows]
+    found[~pages.has_entry] = np.frombuffer(b"".join(entries), ENTRY)
+    return found
+
+
 def profiles_of(reads: Reads, jobs: Ints) -> Ints:
-    """Returns the profile id of each job, or 0 if the job does not exist. It works at every level."""
-    pages, found = _Pages(reads, jobs), np.zeros(len(jobs), np.int64)
-    found[pages.has_entry] = pages.entries["profile"][pages.places[pages.has_entry]]
-    if np.count_nonzero(pages.has_entry) < len(jobs):
-        job_rows = job_table.get_each(reads, arrays.as_keys(jobs[~pages.has_entry]))
-        found[~pages.has_entry] = [keys.unpack_small_id(row[rows.JOB_PROFILE]) if row else 0 for row in job_rows]
+    """Returns the profile id of each job, or 0 if the job does not exist."""
+    found: Ints = read(reads, jobs)["profile"].astype(np.int64)
     return found

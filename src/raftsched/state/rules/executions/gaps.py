@@ -8,6 +8,8 @@ so gap rows can form chains.
 For example, if a job has the executions 1 (a dead letter), 2, 3 and 4, deleting 2 and 3 writes the gap row 3 -> 1.
 """
 
+from collections.abc import Iterable
+
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
@@ -73,6 +75,10 @@ class Gaps:
         self._gone[execution_key] = left
         if left != keys.NO_EXECUTION:
             self._open[execution_key] = keys.extra_gap(packed_job, execution_key)
+
+    def remove_oldest(self, execution_keys: Iterable[bytes]) -> None:
+        """Notes that the command deletes these executions, and that no older execution of their jobs survives."""
+        self._gone.update(dict.fromkeys(execution_keys, keys.NO_EXECUTION))
 
     def write(self) -> None:
         """Writes the collected gap rows."""

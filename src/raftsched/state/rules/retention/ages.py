@@ -2,11 +2,15 @@
 
 from dataclasses import dataclass
 
+import numpy as np
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
 
 # The minimum retention of the skipped ticks of a job with downstreams. A downstream reads such a record only when
@@ -41,6 +45,12 @@ def corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> i
     return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
 
 
+def corrected_fired_ms(context: ApplyContext, batch: ExecutionBatch) -> Ints:
+    """Like `corrected_ms`, for the times at which these executions fired."""
+    fired_ms, rewind = batch["fired_ms"], context.rewind
+    return np.where(batch.ids <= rewind.last_execution, np.minimum(fired_ms, rewind.to_ms), fired_ms)
+
+
 def past_ms(context: ApplyContext, time_ms: int) -> int:
     """Returns the time of a past event. If a clock rewind has left it in the future, the time of the rewind counts."""
     return context.rewind.to_ms if time_ms > context.now_ms else time_ms
@@ -55,6 +65,17 @@ def end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) ->
     if keys.unpack_id(execution_key) <= context.rewind.last_execution:
         return max(past_ms(context, time_ms) for time_ms in (fired_ms, leased_ms, ended_ms))
     return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
+
+
+def ends_ms(context: ApplyContext, batch: ExecutionBatch) -> Ints:
+    """Like `end_ms`, for each execution."""
+    times_ms = np.stack((batch["fired_ms"], batch["leased_ms"], batch["ended_ms"]))
+    # A row's times are unsigned, so a negative one lies in the future.
+    is_future, rewind = (times_ms > context.now_ms) | (times_ms < 0), context.rewind
+    times_ms[-1, is_future[-1]] = context.now_ms
+    times_ms[is_future & (batch.ids <= rewind.last_execution)] = rewind.to_ms
+    found: Ints = times_ms.max(axis=0)
+    return found
 
 
 def is_closed(job_row: bytes) -> bool:

@@ -3,8 +3,8 @@
 An execution that is blocked by its job's next older execution (ordered_removal.py) waits for that one.
 """
 
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable
 from heapq import heappop, heappush
 
 from raftsched.model.limits import SECOND_MS
@@ -12,49 +12,92 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies.result_readers import ResultReaders
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import Defaults, end_ms
+from raftsched.state.rules.retention.candidates import Candidates
 from raftsched.state.rules.retention.max_executions import cutoff_for
 from raftsched.state.rules.retention.ordered_removal import OrderedRemoval, takes_job
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Mask
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.replays import is_finished
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.records.expiry_rows import Awaited, Check, Timing, waiters_of
 
 
-def examine(context: ApplyContext, defaults: Defaults, found: Iterable[tuple[bytes, bytes]], limit: int) -> int:
-    """Examines these executions, and up to `limit` more whose removal they blocked. Returns the number removed."""
-    execution_rows = dict(found)
-    return _Examination(context, defaults, execution_rows, limit).run() if execution_rows else 0
+def examine(context: ApplyContext, defaults: Defaults, found: ExecutionBatch, limit: int) -> int:
+    """Examines these ascending executions, and up to `limit` more that they blocked. Returns the number removed."""
+    return _Examination(context, defaults, Candidates(context, found), limit).run() if found else 0
 
 
 class _Examination:
-    def __init__(
-        self, context: ApplyContext, defaults: Defaults, execution_rows: dict[bytes, bytes], limit: int
-    ) -> None:
-        self._context, self._defaults, self._limit = context, defaults, len(execution_rows) + limit
-        self._rows = execution_rows
-        # The keys in `_rows` that have yet to be examined. They form a heap because `_removal` needs ascending ids.
-        self._heap = sorted(execution_rows)
-        self._removal = OrderedRemoval(context, execution_rows.values())
-        self._keepers = kept_children.keepers(context, sorted(self._removal.job_ids))
+    """Decides about the plain candidates (candidates.py) as arrays, and about the others one at a time."""
+
+    def __init__(self, context: ApplyContext, defaults: Defaults, candidates: Candidates, limit: int) -> None:
+        self._context, self._defaults, self._candidates = context, defaults, candidates
+        self._limit = len(candidates.batch) + limit
+        self._removal = OrderedRemoval(context, candidates)
         self._readers = ResultReaders(context, 2 * limit)
-        # The new checks as (time, execution), by timing and second. Those of one second share a row.
-        self._later: defaultdict[tuple[Timing, int], list[tuple[int, int]]] = defaultdict(list)
+        # The timing and the time of the check that each execution is to get.
+        self._later: dict[int, tuple[Timing, int]] = {}
+        # The rows of the executions that are examined one at a time, by key.
+        self._rows: dict[bytes, bytes] = {}
+        # The keys in `_rows` that have yet to be examined. They form a heap because `_removal` needs ascending ids.
+        self._heap: list[bytes] = []
 
     def run(self) -> int:
-        for _ in range(self._limit):
-            if not self._heap or self._readers.is_spent:
-                break
-            execution_key = heappop(self._heap)
+        context, batch = self._context, self._candidates.batch
+        is_decided = self._decide_plain()
+        decided, self._rows = batch.ids[is_decided].tolist(), dict(batch.where(~is_decided).items())
+        self._heap = list(self._rows)
+        undone = decided[self._examine_others(decided) :]
+        expiry.check_now(context, Check.EXECUTIONS, sorted([*undone, *map(keys.unpack_id, self._heap)]))
+        for execution in undone:
+            self._later.pop(execution, None)
+        self._add_checks()
+        return self._removal.finish(undone[0] if undone else keys.MAX_ID)
+
+    def _decide_plain(self) -> Mask:
+        """Collects the plain candidates that can go, and the checks of the unexpired ones. Returns both kinds."""
+        context, defaults, candidates = self._context, self._defaults, self._candidates
+        ids, ends_ms, profiles = candidates.batch.ids, candidates.ends_ms, candidates.profiles
+        ages_ms = profiles.each(lambda traits: traits.retention_age_ms or defaults.age_ms)
+        is_kept = candidates.is_plain & ((ages_ms == 0) | (ends_ms + ages_ms > context.now_ms))
+        keeps = profiles.each(lambda traits: traits.retention_executions or defaults.executions)
+        if len(limited := (is_kept & (keeps != 0)).nonzero()[0]):
+            limits = [*zip(arrays.as_keys(candidates.jobs[limited]), keeps[limited].tolist(), strict=True)]
+            cutoffs = {one: cutoff_for(context, *one) for one in dict.fromkeys(limits)}
+            is_kept[limited] = ids[limited] >= arrays.ints([*map(cutoffs.__getitem__, limits)])
+        own_ages_ms = profiles.each(lambda traits: traits.retention_age_ms)
+        checks = map(expiry.at_age, own_ages_ms[is_kept].tolist(), ends_ms[is_kept].tolist())
+        self._later.update(zip(ids[is_kept].tolist(), checks, strict=True))
+        is_expired = candidates.is_plain & ~is_kept
+        is_decided: Mask = is_kept | self._removal.remove_oldest(is_expired & ~candidates.may_be_read(is_expired))
+        return is_decided
+
+    def _examine_others(self, decided: list[int]) -> int:
+        """Works off the heap. Returns how many of the `decided` executions come before the point where it stopped.
+
+        Those count towards the limit as if each had been examined in its turn.
+        """
+        left = self._limit
+        while self._heap and (passed := bisect_left(decided, keys.unpack_id(self._heap[0]))) < left:
+            execution_key, left = heappop(self._heap), left - 1
             execution_row = self._rows[execution_key]
-            if (job_row := self._removal.jobs.get(execution_row[rows.EXECUTION_JOB])) is not None:
+            if (job_row := job_table.get(self._context.writer, execution_row[rows.EXECUTION_JOB])) is not None:
                 self._examine(execution_key, execution_row, job_row)
-        expiry.check_now(self._context, Check.EXECUTIONS, sorted(map(keys.unpack_id, self._heap)))
-        for (timing, _), checks in self._later.items():
+            if self._readers.is_spent:
+                return passed
+        return left
+
+    def _add_checks(self) -> None:
+        """Writes the checks of `_later`. Those of one timing and second share a row."""
+        groups: defaultdict[tuple[Timing, int], list[tuple[int, int]]] = defaultdict(list)
+        for execution, (timing, time_ms) in sorted(self._later.items()):
+            groups[timing, time_ms // SECOND_MS].append((time_ms, execution))
+        for (timing, _), checks in groups.items():
             times_ms, executions = zip(*checks, strict=True)
             expiry.add_check(self._context, timing, min(times_ms), Check.EXECUTIONS, executions)
-        return self._removal.finish()
 
     def _examine(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> None:
         context, execution = self._context, keys.unpack_id(execution_key)
@@ -64,7 +107,7 @@ class _Examination:
             return
         if self._awaits_expiry(execution_key, execution_row, job_row):
             return
-        if family := self._keepers.get(job):
+        if family := self._candidates.keepers.get(job):
             expiry.add_waiter(context, Awaited.PARENT, family.job, family.id, execution)
             return
         if self._removal.is_blocked(job, execution_row):
@@ -74,7 +117,7 @@ class _Examination:
             self._removal.step_over(job, execution_key)
         else:
             self._removal.remove(job, execution_key, execution_row)
-        if job in self._removal.jobs_with_waiters:
+        if job in self._candidates.jobs_with_waiters:
             self._take_waiters(job, execution)
 
     def _awaits_expiry(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
@@ -87,7 +130,7 @@ class _Examination:
         keep = profile.retention_executions or self._defaults.executions
         if execution < cutoff_for(context, execution_row[rows.EXECUTION_JOB], keep):
             return False
-        self._check_later(*expiry.at_age(profile.retention_age_ms, since_ms), execution)
+        self._later[execution] = expiry.at_age(profile.retention_age_ms, since_ms)
         return True
 
     def _awaits_release(self, job: int, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
@@ -105,7 +148,7 @@ class _Examination:
             for packed_job, instance in obstacle.runs:
                 expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(packed_job), keys.unpack_id(instance), execution)
             if not obstacle.runs:
-                self._check_later(Timing.AT, context.now_ms + obstacle.retry_ms, execution)
+                self._later[execution] = Timing.AT, context.now_ms + obstacle.retry_ms
             return True
         if not takes_job(execution_key, job_row):
             return False
@@ -114,7 +157,7 @@ class _Examination:
         if older == keys.NO_EXECUTION:
             return False
         if self._removal.is_gone(older):
-            self._check_later(Timing.NOW, context.now_ms, execution)
+            self._later[execution] = Timing.NOW, context.now_ms
         else:
             expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(older), execution)
         return True
@@ -122,9 +165,6 @@ class _Examination:
     def _await_own_run(self, job: int, execution: int, execution_row: bytes) -> None:
         scheduled_for_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
         expiry.add_waiter(self._context, Awaited.RUN, job, scheduled_for_ms, execution)
-
-    def _check_later(self, timing: Timing, time_ms: int, execution: int) -> None:
-        self._later[timing, time_ms // SECOND_MS].append((time_ms, execution))
 
     def _take_waiters(self, job: int, execution: int) -> None:
         """Adds the executions whose removal this one has blocked to the current examination.

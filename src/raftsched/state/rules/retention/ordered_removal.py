@@ -6,8 +6,7 @@ the first missing one, so an execution may go only if all older ones are termina
 passed this test itself, but is still needed, for example as a dead letter.
 """
 
-from collections.abc import Iterable
-from functools import cache
+import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
@@ -15,34 +14,54 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.retention.ages import is_closed
+from raftsched.state.rules.retention.candidates import Candidates
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import arrays, keys, rows
-from raftsched.store.executions.table import EMPTY_RESULTS
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table, schedule_records
 from raftsched.store.records import tombstones
 from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check
 
-_SUCCEEDED = int(ExecutionState.SUCCEEDED)
-
 
 class OrderedRemoval:
-    """Collects executions of the jobs of `execution_rows`, in ascending order of id, and removes them as one batch."""
+    """Collects executions of the candidates' jobs, and removes them as one batch.
 
-    def __init__(self, context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
-        self._context = context
-        packed_jobs = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows])
-        self.job_ids = [*map(keys.unpack_id, packed_jobs)]
-        # The jobs' rows. If one is missing, the job was deleted, and delete.py removes its history.
-        self.jobs = dict(job_table.get_many(context.writer, packed_jobs))
-        # The jobs that had OLDER waiters, and those that had STEPPED_OVER flags, at the start. Only for these jobs does
-        # removing an execution have to clean up such rows. The caller wakes the waiters.
-        self.jobs_with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, self.job_ids)
-        self._jobs_with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, self.job_ids)
+    Call `remove_oldest` first, and then the methods for single executions in ascending order of id.
+    """
+
+    def __init__(self, context: ApplyContext, candidates: Candidates) -> None:
+        self._context, self._candidates = context, candidates
         self._gaps = Gaps(context)
-        self._gone: dict[bytes, bytes] = {}
+        # The candidates that `remove_oldest` has collected, and the rows that `remove` has, by key.
+        self._oldest = np.zeros(len(candidates.batch), np.bool_)
+        self._others: dict[bytes, bytes] = {}
+
+    def remove_oldest(self, is_removable: Mask) -> Mask:
+        """Collects those of these plain candidates that leave no older execution of their job behind, and returns them.
+
+        Such an execution is not blocked, and needs no gap row.
+        """
+        candidates, batch = self._candidates, self._candidates.batch
+        previous, order = batch["previous"], arrays.stable_order(candidates.jobs)
+        # A *chain* is a run of candidates of which each is the predecessor of the next. In `order`, they are adjacent.
+        is_first = np.ones(len(batch), np.bool_)
+        is_first[order[1:]] = previous[order[1:]] != batch.ids[order[:-1]]
+        must_look = is_removable & is_first & (previous != 0)
+        stays = ~is_removable | candidates.have_extra(must_look, keys.EXTRA_GAP, previous)
+        if True in must_look.tobytes():
+            stays[must_look] |= self._context.executions.statuses(previous[must_look]) != 0
+        # An execution goes if its chain begins after the latest one that stays.
+        places = arrays.id_range(1, len(batch))
+        chain_starts, latest_staying = (np.maximum.accumulate(places * mask[order]) for mask in (is_first, stays))
+        self._oldest[order] = chain_starts > latest_staying
+        # The methods for single executions must know about the jobs that they will see.
+        is_shared = self._oldest & candidates.are_of(candidates.jobs[~self._oldest].tolist())
+        self._gaps.remove_oldest(arrays.as_keys(batch.ids[is_shared]))
+        return self._oldest
 
     def is_gone(self, execution_key: bytes) -> bool:
-        return execution_key in self._gone or self._context.executions.get(execution_key) is None
+        return execution_key in self._gaps or self._context.executions.get(execution_key) is None
 
     def is_stepped_over(self, job: int, execution_key: bytes) -> bool:
         return self._context.writer.get(self._context.tables.expiry, _flag(job, execution_key)) is not None
@@ -62,56 +81,66 @@ class OrderedRemoval:
         self._context.writer.put(self._context.tables.expiry, _flag(job, execution_key), b"")
 
     def remove(self, job: int, execution_key: bytes, execution_row: bytes) -> None:
-        self._gone[execution_key] = execution_row
+        self._others[execution_key] = execution_row
         self._gaps.remove(execution_key, execution_row)
-        if job in self._jobs_with_flags:
+        if job in self._candidates.jobs_with_flags:
             self._context.writer.delete(self._context.tables.expiry, _flag(job, execution_key))
 
-    def finish(self) -> int:
-        """Deletes the collected executions, and the jobs that go with them. Returns the number of executions."""
-        context, gone = self._context, self._gone
+    def finish(self, end: int) -> int:
+        """Deletes the collected executions, and the jobs that go with them. Returns the number of executions.
+
+        `end` is the id at which the caller has stopped. The executions from there on stay.
+        """
+        context, candidates = self._context, self._candidates
+        others = ExecutionBatch.of_rows(list(self._others), list(self._others.values()))
+        gone = ExecutionBatch.joined([candidates.batch.where(self._oldest & (candidates.batch.ids < end)), others])
         if not gone:
             return 0
+        gone = gone.take(arrays.stable_order(gone.ids))
+        # A waiter may not be a candidate, but it shares its job with one. These are positions of such candidates.
+        order = arrays.stable_order(candidates.jobs)
+        siblings = order[candidates.jobs[order].searchsorted(gone["job"])]
         self._gaps.write()
         if context.level >= levels.TOMBSTONES:
-            self._leave_tombstones()
-        remove_executions(context, list(gone), list(gone.values()), sweeps=False)
-        closed, to_check = {}, set()
-        for execution_key, execution_row in gone.items():
-            job_row = self.jobs[packed_job := execution_row[rows.EXECUTION_JOB]]
-            if takes_job(execution_key, job_row):
-                if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME and schedule_records.get(context.writer, packed_job):
-                    # A named schedule with a single date stays until it is removed, or saving it would run it again.
-                    job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
-                else:
-                    closed[packed_job] = job_row
-            elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
-                to_check.add(keys.unpack_id(packed_job))
-        remove_closed_jobs(context, closed, gone, sweeps=False)
-        expiry.check_now(context, Check.JOBS, sorted(to_check))
+            self._leave_tombstones(gone, siblings)
+        remove_executions(context, gone, sweeps=False)
+        is_last = (candidates.newest[siblings] == gone.ids) & candidates.is_closed[siblings]
+        self._remove_jobs(gone.where(is_last))
+        has_failed = candidates.job_states[siblings] == rows.JOB_UPSTREAM_FAILED
+        expiry.check_now(context, Check.JOBS, arrays.distinct(gone["job"][has_failed]).tolist())
         return len(gone)
 
-    def _leave_tombstones(self) -> None:
-        context = self._context
+    def _remove_jobs(self, last: ExecutionBatch) -> None:
+        """Removes the closed jobs of these executions."""
+        context, candidates, packed_jobs = self._context, self._candidates, last.packed_jobs()
+        closed = dict(zip(packed_jobs, job_table.get_all(context.writer, packed_jobs), strict=True))
+        is_saved = candidates.have_extra(candidates.is_closed, keys.EXTRA_SCHEDULE_RECORD)
+        saved = set(arrays.as_keys(candidates.jobs[is_saved]))
+        for packed_job in filter(saved.__contains__, packed_jobs):
+            job_row = closed[packed_job]
+            if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME and schedule_records.get(context.writer, packed_job):
+                # A named schedule with a single date stays until it is removed, or saving it would run it again.
+                completed = rows.changed_job(closed.pop(packed_job), state=rows.JOB_COMPLETED)
+                job_table.put(context.writer, packed_job, completed)
+        remove_closed_jobs(context, closed, dict(last.items()), sweeps=False)
 
-        @cache
-        def texts(profile: bytes, had_result: bool) -> tuple[bytes, bytes]:
-            message = context.catalog.profile(profile).message
-            of_job = tombstones.Tombstone(message.namespace, message.handler, had_result)
-            return of_job._replace(handler="").pack(), of_job.pack()
-
-        successes = [key for key, row in self._gone.items() if row[rows.EXECUTION_STATUS] == _SUCCEEDED]
-        if not successes:
+    def _leave_tombstones(self, gone: ExecutionBatch, siblings: Ints) -> None:
+        context, candidates = self._context, self._candidates
+        has_succeeded = gone["status"] == ExecutionState.SUCCEEDED
+        if True not in has_succeeded.tobytes():
             return
-        ids = arrays.unpack(b"".join(successes))
-        results, executions, jobs = context.executions.results_or_references(ids), {}, {}
-        for execution, execution_key in zip(ids.tolist(), successes, strict=True):
-            job_row = self.jobs[packed_job := self._gone[execution_key][rows.EXECUTION_JOB]]
-            executions[execution], text = texts(job_row[rows.JOB_PROFILE], results[execution] not in EMPTY_RESULTS)
-            if job_row[rows.JOB_STATE] == rows.JOB_FIRED and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
-                jobs[keys.unpack_id(packed_job)] = text
-        tombstones.put(context.writer, tombstones.EXECUTION, executions, context.now_ms)
-        tombstones.put(context.writer, tombstones.JOB, jobs, context.now_ms)
+        ids, siblings = gone.ids[has_succeeded], siblings[has_succeeded]
+        # Each of the distinct traits has two tombstones: without a result, and with one.
+        sources = [traits.source for traits in candidates.profiles.counts]
+        kinds = [tombstones.Tombstone(one.namespace, one.handler, bool(had)) for one in sources for had in (0, 1)]
+        codes = 2 * candidates.profiles.positions()[siblings] + context.executions.result_summaries(ids)["has_value"]
+        is_job = (candidates.job_states[siblings] == rows.JOB_FIRED) & (candidates.newest[siblings] == ids)
+        for kind, numbers, its_codes, texts in (
+            (tombstones.EXECUTION, ids, codes, [one._replace(handler="").pack() for one in kinds]),
+            (tombstones.JOB, candidates.jobs[siblings[is_job]], codes[is_job], [one.pack() for one in kinds]),
+        ):
+            by_id = dict(zip(numbers.tolist(), map(texts.__getitem__, its_codes.tolist()), strict=True))
+            tombstones.put(context.writer, kind, by_id, context.now_ms)
 
 
 def takes_job(execution_key: bytes, job_row: bytes) -> bool:

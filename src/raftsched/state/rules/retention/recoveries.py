@@ -20,8 +20,8 @@ class Recoveries:
     def __init__(self, context: ApplyContext) -> None:
         self._context = context
         self._rows_left = _MAX_ROWS
-        # By packed job id; 0 if the job has no such success within reach.
-        self._latest_successes: dict[bytes, int] = {}
+        # By job; 0 if the job has no such success within reach.
+        self._latest_successes: dict[int, int] = {}
 
     @property
     def is_spent(self) -> bool:
@@ -35,9 +35,15 @@ class Recoveries:
             return True
         if cause == execution_pb2.EXECUTION_CAUSE_BACKFILL and self._was_skipped(execution_row):
             return True
-        if packed_job not in self._latest_successes:
-            self._latest_successes[packed_job] = self._find_latest_success(packed_job, job_row)
-        return self._latest_successes[packed_job] == keys.unpack_id(execution_key)
+        if (job := keys.unpack_id(packed_job)) not in self._latest_successes:
+            self._latest_successes[job] = self._find_latest_success(packed_job, job_row)
+        return self._latest_successes[job] == keys.unpack_id(execution_key)
+
+    def note_newest_succeeded(self, job: int, newest: int) -> None:
+        """Takes the place of `need` if the caller has seen that the job's newest execution is a fresh success."""
+        if job not in self._latest_successes:
+            self._latest_successes[job] = newest
+            self._rows_left -= 1
 
     def _was_skipped(self, execution_row: bytes) -> bool:
         packed_job, tick = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_SCHEDULED_FOR]

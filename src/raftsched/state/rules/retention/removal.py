@@ -3,6 +3,7 @@
 A deletion requests a sweep for unused profiles and names, unless the caller passes `sweeps=False` and decides itself.
 """
 
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 
 import lmdb
@@ -17,8 +18,10 @@ from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import arrays, keys, rows
+from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families, shared_attempts
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table, movable_payloads
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
@@ -34,17 +37,15 @@ _OF_EXECUTIONS = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
-def remove_executions(
-    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], *, sweeps: bool = True
-) -> None:
-    """Deletes finished executions with their attempts, output, progress, results and payloads. The keys must ascend.
+def remove_executions(context: ApplyContext, gone: ExecutionBatch, *, sweeps: bool = True) -> None:
+    """Deletes finished executions with their attempts, output, progress, results and payloads. The ids must ascend.
 
     A later execution of the job may still point to a deleted one. The history then ends there, unless the caller writes
     a gap row (executions/gaps.py).
     """
     if sweeps:
         context.catalog.marks.note_reference_dropped()
-    context.executions.delete(execution_keys)
+    context.executions.delete(execution_keys := gone.execution_keys())
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
         _remove_prefixed(context, table, execution_keys)
@@ -57,7 +58,7 @@ def remove_executions(
     shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)
     rewind = context.rewind
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+    for execution_key, execution_row in (gone if rewind.epoch else gone.where(gone.causes != 0)).items():
         if execution_row[rows.EXECUTION_CAUSE] or (
             rewind.epoch and rewind.may_have_run(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR))
         ):
@@ -90,7 +91,10 @@ def remove_closed_jobs(
         context.catalog.marks.note_reference_dropped()
     job_table.delete(context.writer, packed_jobs)
     expiry.on_jobs_removed(context, packed_jobs)
-    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, map(jobs.__getitem__, packed_jobs))
+    job_rows = [*map(jobs.__getitem__, packed_jobs)]
+    profiles = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
+    settings = context.catalog.columns(profiles).settings()
+    context.feed.jobs_with(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, settings)
     with context.writer.prefetching("payloads", arrays.unpack(b"".join(packed_jobs))):
         _remove_prefixed(context, context.tables.payloads, packed_jobs)
     outdating.forget(context, packed_jobs)
@@ -110,10 +114,9 @@ def remove_closed_jobs(
                 # large DeleteJob.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(packed_job))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
-    for packed_job in packed_jobs:
-        job_row = jobs[packed_job]
+    for packed_job, job_row, profile in zip(packed_jobs, job_rows, settings, strict=True):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            free_name(context, packed_job, job_row)
+            job_names.free(context.writer, profile.source.namespace, rows.job_name(job_row), packed_job)
         if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], packed_job)
             context.state.jobs_cancelled -= 1
@@ -124,7 +127,7 @@ def remove_closed_jobs(
             )
     for packed_job in sorted(context.cancelling.intersection(packed_jobs)):
         forget_cancelling(context, packed_job)
-    for packed_job in packed_jobs:
+    for packed_job in packed_jobs if context.graph.has_edges else ():
         work_queue.removed(context, packed_job)
 
 
@@ -144,19 +147,13 @@ def free_name(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
-    """Removes the rows with these ascending prefixes from a sparse table, with at most one seek for each."""
+    """Removes the rows with these ascending prefixes of one length from a sparse table, with few seeks."""
     found: list[bytes] = []
-    cursor = context.writer.cursor(table)
-    key = b""
-    for prefix in prefixes:
-        if key < prefix:
-            if not cursor.set_range(prefix):
-                break
-            key = cursor.key()
-        while key.startswith(prefix):
+    cursor, at = context.writer.cursor(table), 0
+    while at < len(prefixes) and cursor.set_range(prefixes[at]):
+        key, size = cursor.key(), len(prefixes[at])
+        while (at := bisect_left(prefixes, key[:size], at)) < len(prefixes) and key.startswith(prefixes[at]):
             found.append(key)
-            if not cursor.next():
-                break
-            key = cursor.key()
+            key = cursor.key() if cursor.next() else ABOVE_ALL_KEYS
     if found:
         context.writer.delete_many(table, found)
