@@ -49,6 +49,8 @@ def _fill(store: Path, size: int, specs: Iterator[JobSpec], runs: int, remove: C
         for hour in range(runs):
             _remove_all(bench, remove)
             drain(bench, Load(size, size), LEASE_SIZE, DUE_MS + hour * HOUR_MS)
+            for session in list(bench.machine.sessions):
+                bench.apply("close_session", Command(close_session={"session": session}), 1)
             bench.now_ms += HOUR_MS // 2
             _settle(bench)
         # This stores the time.

@@ -6,6 +6,8 @@ name has a row in at most one of the two tables, and moves to the second when a 
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import compress
+from operator import eq
 
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
@@ -85,6 +87,16 @@ def free(writer: Writer, namespace: str, name: str, packed_job: bytes) -> None:
         (key,) = _sorted_keys([(namespace, name)])
         if not writer.delete(writer.tables.sorted_names, key):
             writer.delete(writer.tables.names, keys.job_name(namespace, name))
+
+
+def free_many(writer: Writer, names: Sequence[Name], packed_jobs: Sequence[bytes]) -> None:
+    """Like calling `free` for each name and its job, with the same digest."""
+    if writer.has_rows(writer.tables.names):
+        for name, packed_job in zip(names, packed_jobs, strict=True):
+            free(writer, *name, packed_job)
+    elif wanted := _sorted_keys(names):
+        is_current = map(eq, writer.get_each(writer.tables.sorted_names, wanted), packed_jobs)
+        writer.delete_each(writer.tables.sorted_names, [*compress(wanted, is_current)])
 
 
 def _sorted_keys(names: Sequence[Name]) -> list[bytes]:

@@ -114,10 +114,14 @@ def remove_closed_jobs(
                 # large DeleteJob.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(packed_job))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
+    # The names that have yet to be freed, by job. The digest needs them freed before a later job's other writes.
+    names: dict[bytes, job_names.Name] = {}
     for packed_job, job_row, profile in zip(packed_jobs, job_rows, settings, strict=True):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            job_names.free(context.writer, profile.source.namespace, rows.job_name(job_row), packed_job)
+            names[packed_job] = profile.source.namespace, rows.job_name(job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            job_names.free_many(context.writer, [*names.values()], [*names])
+            names.clear()
             outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], packed_job)
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
@@ -125,6 +129,7 @@ def remove_closed_jobs(
             context.writer.delete(
                 context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(packed_job))
             )
+    job_names.free_many(context.writer, [*names.values()], [*names])
     for packed_job in sorted(context.cancelling.intersection(packed_jobs)):
         forget_cancelling(context, packed_job)
     for packed_job in packed_jobs if context.graph.has_edges else ():

@@ -46,7 +46,8 @@ class History:
 
     def _create(self) -> None:
         self._node.create(
-            self._pick(1, 4),
+            count := self._pick(1, 4),
+            names=[f"job-{self._node.machine.counters.jobs + at}" for at in range(count)],
             due_ms=self._node.now_ms,
             every_ms=self._pick(0, MINUTE_MS),
             handler=self._random.choice("hi"),
