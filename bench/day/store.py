@@ -21,7 +21,6 @@ from bench.midnight.state import report
 from bench.midnight.stores import cached, create_columns, filling
 from bench.support.progress import Progress
 from raftsched import __version__
-from raftsched.dispatch.fire_loop import LIGHT_FIRE_LIMIT
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.state.results import Fired, Leased, SessionOpened
@@ -44,7 +43,7 @@ def _creates(bench: Bench, day: Day) -> Iterator[Command]:
 def _fire(bench: Bench, most: int) -> None:
     shards = range(keys.SHARDS)
     while most > 0 and (bench.machine.next_due_ms(shards) or keys.MAX_MS) <= bench.now_ms:
-        fired = bench.apply("fire", Command(fire={"shards": shards, "limit": min(most, LIGHT_FIRE_LIMIT)}), 0)
+        fired = bench.apply("fire", Command(fire={"shards": shards, "limit": min(most, 5_000)}), 0)
         assert isinstance(fired, Fired), fired
         most -= fired.count
 

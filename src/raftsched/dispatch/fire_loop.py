@@ -7,6 +7,7 @@ The loop runs on the core thread. It sleeps until the next due time, or until an
 """
 
 from collections.abc import Callable, Collection
+from functools import partial
 
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.dispatch.pacing import Pacing
@@ -17,9 +18,9 @@ from raftsched.state.results import Fired, Result
 
 # The most rows for one Fire. Fewer are fired if this many have taken too long (pacing.py).
 FIRE_LIMIT = 2_000
-# The limit after a Fire that needed few writes for each job (`Fired.is_light`). This many such jobs take no longer to
-# apply, and more of them share the fixed cost of an entry and of each array operation.
-LIGHT_FIRE_LIMIT = 5_000
+# The limit after a Fire that has reached its own, and has left due rows behind. Fires and rounds alternate then, so it
+# must exceed LEASE_LIMIT. Otherwise no backlog forms, and each worker gets its executions in more and smaller messages.
+BURST_FIRE_LIMIT = 5_000
 # Firing pauses once every worker group has this many executions to lease. More would not keep the workers any busier,
 # and would only enlarge LMDB's working set.
 READY_ENOUGH = 8_192
@@ -77,8 +78,8 @@ class FireLoop:
         self._clock = clock
         self._served_queues = served_queues
         self._in_flight = False
-        # Whether the last Fire was cheap and left due rows behind, so that the next may use LIGHT_FIRE_LIMIT.
-        self._was_light = False
+        # Whether the next Fire may use BURST_FIRE_LIMIT.
+        self._is_in_burst = False
         # The monotonic time before which no ordinary Fire is proposed.
         self._not_before_s = 0.0
         # The monotonic time at which BACKLOG_WAIT_S ends. The wait applies only while the backlog lasts: a limited
@@ -134,11 +135,10 @@ class FireLoop:
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
         self._in_flight = True
-        most = LIGHT_FIRE_LIMIT if self._was_light else FIRE_LIMIT
-        fire = command_pb2.Fire(
-            shards=self._shards, limit=self._pacing.fires.fitting(self._pacing.batch_s(now_s), most)
-        )
-        self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, self._on_result)
+        most = BURST_FIRE_LIMIT if self._is_in_burst else FIRE_LIMIT
+        limit = self._pacing.fires.fitting(self._pacing.batch_s(now_s), most)
+        fire = command_pb2.Fire(shards=self._shards, limit=limit)
+        self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, partial(self._on_result, limit))
         return None
 
     def _fire_ahead(self, picked: list[bytes]) -> None:
@@ -154,12 +154,13 @@ class FireLoop:
         fire = command_pb2.Fire(ahead=b"".join(picked))
         self._submit(command_pb2.Command(fire=fire), len(picked), on_result)
 
-    def _on_result(self, result: Result) -> None:
+    def _on_result(self, limit: int, result: Result) -> None:
         self._in_flight = False
         self._read_at_index = -1
         self._retry_wait_ms = range(0)
         self._pacing.fires.note(result.count if isinstance(result, Fired) else 0, self._pacing.entry_s)
-        self._was_light = isinstance(result, Fired) and result.more and result.is_light
+        # A Fire that has spent its budget on single jobs has put the others back. A larger one would put back more.
+        self._is_in_burst = isinstance(result, Fired) and result.more and result.count >= limit
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
         elif not result.more and self._all_workers_have_a_backlog():

@@ -186,9 +186,6 @@ class Fired:
 
     count: int
     more: bool
-    # Whether many jobs fired with few writes each (see LIGHT_FROM in commands/fire.py). The fire loop then allows the
-    # next Fire more jobs.
-    is_light: bool = field(default=False, compare=False)
     # Whether no job was among them; see RETRY_PERIOD_MS in dispatch/fire_loop.py.
     only_retries: bool = field(default=False, compare=False)
 

@@ -41,7 +41,7 @@ def in_blocks() -> Iterator[None]:
         # Results are buffered for as long as a quick handler may run.
         mock.patch.multiple(worker, CONCURRENCY=60, GATHER_US=150 * MILLISECOND_US, report_message=_joined_report),
         mock.patch.object(handlers, "OWN_DELAY_SHARE", 0.03),
-        mock.patch.multiple(fire_loop, FIRE_LIMIT=10, LIGHT_FIRE_LIMIT=14),
+        mock.patch.multiple(fire_loop, FIRE_LIMIT=10, BURST_FIRE_LIMIT=14),
         mock.patch.multiple(fire_ahead, FULL=_FULL, CHUNK_ROWS=12),
         mock.patch.object(lanes, "FULL", _FULL),
     ):

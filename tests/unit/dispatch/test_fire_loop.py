@@ -11,6 +11,7 @@ from raftsched.dispatch.fire_loop import (
     FireLoop,
 )
 from raftsched.dispatch.pacing import SMALLEST_BATCH, Pacing
+from raftsched.dispatch.stream_groups import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected
@@ -199,19 +200,20 @@ def test_a_queue_with_several_lanes_is_fired_beyond_the_usual_backlog() -> None:
     assert submitted.commands == []
 
 
-def test_fires_are_larger_while_they_are_light_and_more_is_due() -> None:
+def test_fires_outgrow_leases_while_they_reach_their_limit_and_more_is_due() -> None:
     loop, submitted, _ = make(Views(due_ms=0), "default")
     loop.poll()
-    for more, is_light in ((True, True), (True, False), (False, True)):
-        submitted.resolve(Fired(2_000, more, is_light))
+    for count, more in ((2_000, True), (5_000, True), (2_500, True), (2_000, False)):
+        submitted.resolve(Fired(count, more))
         loop.poll()
-    assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 2_000, 2_000]
+    assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 5_000, 2_000, 2_000]
+    assert submitted.commands[1].fire.limit > LEASE_LIMIT
 
 
 def test_slow_fires_shrink() -> None:
     loop, submitted, _ = make(Views(due_ms=0), "default")
     loop.poll()
     loop._pacing.entry_s = 10.0
-    submitted.resolve(Fired(2_000, more=True, is_light=True))
+    submitted.resolve(Fired(2_000, more=True))
     loop.poll()
     assert [command.fire.limit for command in submitted.commands] == [2_000, SMALLEST_BATCH]

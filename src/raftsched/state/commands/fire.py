@@ -45,10 +45,6 @@ MAX_FIRED_BY_CREATE = 2_000
 # If older jobs are due, only the first create of an entry fires. It fires this many more than it adds, since steady
 # creates might otherwise never catch up.
 _OLDER_FIRED_BY_CREATE = 100
-# A Fire is reported as light (cheap) if it handles at least LIGHT_FROM jobs and retries, and writes at most LIGHT_ROWS
-# rows for each. Skipped ticks, jobs that fire singly and jobs that lie far apart all cost a row or more. After a light
-# Fire, the fire loop gives its next command a higher limit.
-LIGHT_FROM, LIGHT_ROWS = 1_000, 0.75
 
 
 def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
@@ -56,7 +52,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
 
     Raises InvalidField.
     """
-    shards, rows_before = checked_shards(command), context.writer.written_rows
+    shards = checked_shards(command)
     if command.ahead:
         taken, more = due.take_named(context, command.ahead), False
     else:
@@ -75,9 +71,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
             # Due jobs may have been put back: those beyond the budget, and those with further missed ticks to run.
             due_ms = context.due.next_due_ms(shards)
             more |= due_ms is not None and due_ms <= context.now_ms
-    written = context.writer.written_rows - rows_before
-    is_light = count >= LIGHT_FROM and written <= LIGHT_ROWS * count
-    return Fired(count, more, is_light=is_light, only_retries=not len(taken.jobs))
+    return Fired(count, more, only_retries=not len(taken.jobs))
 
 
 def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fire_below: int) -> None:

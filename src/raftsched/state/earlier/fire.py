@@ -40,10 +40,6 @@ from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
 
-# A Fire is reported as light (cheap) if it updates at least LIGHT_FROM jobs and writes at most LIGHT_ROWS rows per job.
-# The fire loop then gives its next command a higher limit.
-LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
-
 _WAITING = bytes((rows.JOB_WAITING,))
 _AWAITING_TICKS = bytes((rows.JOB_AWAITING_TICKS,))
 _PENDING = status(ExecutionState.PENDING)
@@ -94,7 +90,6 @@ def fire_with(
     `take` removes due rows from the due index, and `fire_jobs` adds their jobs to a new batch of `batch_type`.
     """
     shards = checked_shards(command)
-    rows_before = context.writer.written_rows
     if command.ahead:
         taken, more = _take_ahead(context, command.ahead), False
     else:
@@ -116,10 +111,7 @@ def fire_with(
     if (batch.due_jobs or batch.singly) and not more:
         due_ms = context.due.next_due_ms(shards)
         more = due_ms is not None and due_ms <= context.now_ms
-    count, written = len(taken) - left, context.writer.written_rows - rows_before
-    return Fired(
-        count, more, is_light=len(batch.packed_jobs) >= LIGHT_FROM and written <= LIGHT_ROWS * len(batch.packed_jobs)
-    )
+    return Fired(len(taken) - left, more)
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:

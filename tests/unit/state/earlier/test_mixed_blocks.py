@@ -9,11 +9,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.earlier.scheduler import lane_trees, mixed_lanes
 from raftsched.state.earlier.scheduler.lanes import Lanes
-from raftsched.state.results import Fired
 from raftsched.store import id_columns, keys
 from raftsched.v1 import limit_pb2
 from tests.soak import seeds
-from tests.unit.state.support.machines import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
+from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, Node
 from tests.unit.state.support.mixed import mixed_command
 
 
@@ -129,10 +128,3 @@ def test_shards_that_are_due_together_fire_interleaved(node: Node) -> None:
     node.create(5_000)
     node.fire(1_000)
     assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.ADJACENT_IDS
-
-
-@pytest.mark.parametrize(("jitter_ms", "is_light"), [(0, True), (MINUTE_MS, False)])
-def test_a_fire_is_light_if_its_jobs_share_their_rows(node: Node, jitter_ms: int, is_light: bool) -> None:
-    node.do(create_command(1_000, tenants=[f"tenant-{number}" for number in range(1_000)], jitter_ms=jitter_ms))
-    node.advance(MINUTE_MS)
-    assert node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)).is_light == is_light

@@ -102,14 +102,6 @@ def test_firing_changes_no_definition(node: Node) -> None:
     assert node.dump()["jobs"] == before
 
 
-def test_a_large_fire_is_light_unless_it_records_skipped_ticks(node: Node) -> None:
-    node.create(1_000, every_ms=MINUTE_MS)
-    fire = command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)
-    assert node.want(Fired, fire).is_light
-    node.advance(MINUTE_MS)
-    assert not node.want(Fired, fire).is_light
-
-
 @pytest.mark.suite("long")
 @pytest.mark.parametrize("node_level", [levels.HIGHEST])
 @pytest.mark.parametrize("schedule", [{"every_ms": MINUTE_MS}, {"ticks_ms": minutely(40), "expression": "* * * * *"}])
