@@ -18,7 +18,7 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import job_table, schedule_records
+from raftsched.store.jobs import job_heads, job_table, schedule_records
 
 _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED)
 
@@ -96,15 +96,11 @@ def on_ready_again(context: ApplyContext, ready: ExecutionBatch) -> None:
     """Call after executions have returned to the ready queue, since their schedules may have moved meanwhile."""
     if context.level < levels.RUNS_FOLLOW_SCHEDULES:
         return
-    packed_jobs = ready.packed_jobs()
-    job_rows = job_table.get_definitions(context.writer, packed_jobs)
-    named = [job for job, job_row in job_rows.items() if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME]
-    if not (job_rows := dict(job_table.get_many(context.writer, named))):
-        return
-    for at, (packed_job, profile) in enumerate(zip(packed_jobs, ready["profile"].tolist(), strict=True)):
-        job_row = job_rows.get(packed_job)
-        has_changed = job_row and rows.number_at(job_row, rows.JOB_PROFILE) != profile
-        if job_row and has_changed and follows_schedule(context, packed_job, job_row):
+    # Firing has just read the heads of these jobs, whereas each definition may have to come from the disk.
+    profiles = job_heads.profiles_of(context.writer, jobs := ready["job"])
+    for at in (profiles != ready["profile"]).nonzero()[0].tolist():
+        job_row = job_table.get(context.writer, packed_job := keys.pack_id(jobs.item(at)))
+        if job_row and follows_schedule(context, packed_job, job_row):
             move_waiting(context, job_row, context.executions.get_many([keys.pack_id(ready.ids.item(at))]))
 
 
