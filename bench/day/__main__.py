@@ -34,6 +34,7 @@ import argparse
 import json
 import resource
 import shutil
+import signal
 import sys
 import tempfile
 from contextlib import closing
@@ -106,6 +107,8 @@ def result_of(run: Run, figures: dict[str, Any]) -> dict[str, Any]:
 
 def main() -> int:
     arguments = parse()
+    # The nodes have their own process groups, so they end only if the run is closed.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     checkout = Checkout.at(arguments.release) if arguments.release else Checkout()
