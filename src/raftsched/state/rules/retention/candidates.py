@@ -29,7 +29,8 @@ class Candidates:
         self._context = context
         self.batch, self.jobs, self.statuses = batch, batch["job"], batch["status"]
         self.distinct_jobs: list[int] = arrays.distinct(self.jobs).tolist()
-        heads = job_heads.read(context.writer, self.jobs)
+        with context.prefetcher.batch("job_heads", self.jobs):
+            heads = job_heads.read(context.writer, self.jobs)
         # The state is 0 if the job was deleted. Then delete.py removes its history.
         self.job_states, self.newest = heads["state"].astype(np.int64), heads["last_execution"].astype(np.int64)
         self.is_newest: Mask = self.newest == batch.ids
