@@ -28,6 +28,8 @@ from tests.cluster.harness import Cluster, Machine
 from tests.cluster.processes import Process
 
 _SAMPLE_EVERY_S, _PRINT_EVERY_S = 1.0, 10.0
+# A status that lists 500 workers costs a busy node most of a tenth of a second.
+_SAMPLES_PER_STATUS = 5
 _START_DEADLINE_S = 300.0
 # A tick counts as lost if it has not run when no other tick of the measured time has run for this long.
 _LOST_AFTER_S = 60.0
@@ -180,7 +182,7 @@ class Run:
     def _sample(self) -> None:
         cluster, memory_bytes, sizes = self.cluster, 0, {"state": 0, "log": 0}
         (workers := cluster.workers["workers"]).require_alive()
-        if status := self.status():
+        if len(self.samples) % _SAMPLES_PER_STATUS == 0 and (status := self.status()):
             self._stored = status.executions
         self._count(workers)
         for number, node in cluster.nodes.items():
