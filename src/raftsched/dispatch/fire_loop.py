@@ -78,6 +78,8 @@ class FireLoop:
         self._clock = clock
         self._served_queues = served_queues
         self._in_flight = False
+        # Whether the latest Fire had rows that FireAhead picked.
+        self._has_fired_ahead = False
         # Whether the next Fire may use BURST_FIRE_LIMIT.
         self._is_in_burst = False
         # The monotonic time before which no ordinary Fire is proposed.
@@ -112,7 +114,7 @@ class FireLoop:
         if due_ms is None or now_ms - due_ms < BEHIND_MS:
             if self._ahead.is_active:
                 self._ahead.reset()
-        elif (self._ahead.is_active or self._machine.has_full_lane) and self._served_queues():
+        elif (self._ahead.is_active or self._machine.has_full_lane) and self._may_fire_ahead():
             picked = self._ahead.scan(self._shards, now_ms, fire_runs=self._backlog_is_low())
             if picked:
                 self._fire_ahead(picked)
@@ -134,12 +136,23 @@ class FireLoop:
                 return (self._wake_ms - now_ms) / 1000
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
-        self._in_flight = True
+        self._in_flight, self._has_fired_ahead = True, False
         most = BURST_FIRE_LIMIT if self._is_in_burst else FIRE_LIMIT
         limit = self._pacing.fires.fitting(self._pacing.batch_s(now_s), most)
         fire = command_pb2.Fire(shards=self._shards, limit=limit)
         self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, partial(self._on_result, limit))
         return None
+
+    def _may_fire_ahead(self) -> bool:
+        """The two kinds of Fire take turns while a lane that the scan skips is short of ready executions.
+
+        On a busy node, every pass finds new rows of other lanes, which would otherwise starve that lane.
+        """
+        if not self._served_queues():
+            return False
+        return (
+            not self._has_fired_ahead or self._ahead.backlogged_lanes_have(READY_ENOUGH) or not self._backlog_is_low()
+        )
 
     def _fire_ahead(self, picked: list[bytes]) -> None:
         def on_result(result: Result) -> None:
@@ -150,7 +163,7 @@ class FireLoop:
             else:
                 self._ahead.reset()
 
-        self._in_flight = True
+        self._in_flight = self._has_fired_ahead = True
         fire = command_pb2.Fire(ahead=b"".join(picked))
         self._submit(command_pb2.Command(fire=fire), len(picked), on_result)
 

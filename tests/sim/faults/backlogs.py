@@ -27,6 +27,7 @@ _SMALL = (
     (fire_ahead, "CHUNK_ROWS", 6),
     (fire_ahead, "SLICE_ROWS", 60),
     (fire_loop, "FIRE_LIMIT", 3),
+    (fire_loop, "BURST_FIRE_LIMIT", 3),
     (fire_loop, "READY_ENOUGH", 8),
     (fire_loop, "BEHIND_MS", 20),
     (fire_loop, "BACKLOG_FROM", 4),

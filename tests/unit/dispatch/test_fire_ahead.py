@@ -36,6 +36,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_ahead, "SLICE_ROWS", SLICE_ROWS)
     monkeypatch.setattr(fire_ahead, "CHUNK_ROWS", 100)
     monkeypatch.setattr(fire_loop, "FIRE_LIMIT", FIRE_LIMIT)
+    monkeypatch.setattr(fire_loop, "BURST_FIRE_LIMIT", FIRE_LIMIT)
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", FULL // 2)
 
 
@@ -170,6 +171,23 @@ def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
         node.lease(session, 20)
         looped.advance(200)
     assert node.execution(node.job(second[-1]).last_execution).attempt == 1
+
+
+def test_a_skipped_lane_is_not_starved_while_every_pass_finds_jobs_of_other_lanes(node: Node) -> None:
+    *_, last = node.create(10 * FULL, due_ms=START_MS - 1_000, tenants=["big"])
+    node.create(due_ms=START_MS, tenants=["small"])
+    node.fire(FULL)
+    assert node.machine.has_full_lane
+    looped, session = LoopedMachine(node), node.open_session()
+    # Each iteration of a busy node outlasts the pause between two passes, and its workers take all that is ready.
+    for _ in range(2 * 10 * FULL // FIRE_LIMIT):
+        node.create(due_ms=looped.clock.wall, tenants=["small"])
+        looped.advance(int(2_000 * PASS_EVERY_S))
+        looped.loop.poll()
+        leased = node.lease(session)
+        node.ack(leased.token, leased.executions)
+    assert looped.ahead()
+    assert node.job(last).last_execution
 
 
 def test_every_overdue_row_fires_eventually(node: Node) -> None:

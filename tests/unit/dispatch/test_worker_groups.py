@@ -71,6 +71,7 @@ def test_a_backlog_that_nobody_can_run_blocks_nothing_and_is_not_asked_for(
 ) -> None:
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", 20)
     monkeypatch.setattr(fire_loop, "FIRE_LIMIT", 20)
+    monkeypatch.setattr(fire_loop, "BURST_FIRE_LIMIT", 20)
     loops.node.create(200, handler="nobodys")
     loops.node.create(handler="mine", due_ms=loops.node.now_ms + 1_000)
     loops.connect("mine")
