@@ -285,6 +285,8 @@ class View:
 
     def get_each(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes | None]:
         """Returns the value of each key, with None for a missing key."""
+        if isinstance(cursor := self.cursor(table), CheckedCursor) and table not in self.tables.with_large_values:
+            return cursor.get_each(wanted)
         return [*map(dict(self.get_many(table, wanted)).get, wanted)]
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:

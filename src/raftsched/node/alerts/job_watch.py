@@ -19,6 +19,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.queries.feed import rows_after
 from raftsched.state.queries.overdue import OverdueSearch, Since
+from raftsched.state.queries.rule_coverage import RuleCoverage
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
@@ -31,6 +32,7 @@ from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 WORK_PER_POLL = 600
 _EXECUTION_WORK = 4
 _SEARCH_WORK = 10
+_COST_PER_WORK = 2
 _FEED_BYTES_PER_POLL = 16 << 10
 MAX_CHANGED = 20_000
 MAX_TIMERS = 50_000
@@ -61,7 +63,7 @@ class JobWatch:
         # job.
         self._heap: list[tuple[int, bytes]] = []
         # The remaining jobs of the full scan in progress, and the time for the next full scan.
-        self._scan: Iterator[bytes] | None = None
+        self._scan: Iterator[bytes | int] | None = None
         self._next_scan_ms: float = 0
         # A cache for one poll: the timed rules that may apply to each profile (the settings that jobs share).
         self._groups: dict[bytes, list[RuleGroup]] = {}
@@ -113,36 +115,35 @@ class JobWatch:
             is_current = packed_job in self._timers and self._timers[packed_job].at_ms == at_ms
             yield packed_job if is_current else keys.NO_JOB
 
-    def _watched_jobs(self) -> Iterator[bytes]:
-        """Yields the keys of the jobs that a full scan checks.
+    def _watched_jobs(self) -> Iterator[bytes | int]:
+        """Yields the keys of the jobs that a full scan checks, and in between the work of passing over other jobs.
 
-        These are the jobs with open alerts, those that a rule names, and then all jobs if some
-        rule names no job.
+        These are the jobs with open alerts, those that a rule names, and then those that the other rules may cover.
 
         The scan spans many transactions, so it keeps no LMDB cursor.
         """
         yield from list(self._book.by_job)
-        watches_unnamed = False
+        unnamed = []
         for rule in list(self._book.rules.values()):
             message, view = rule.message, self._machine.view()
             if message.kind in alerts.TIMED_KINDS and message.job_name:
                 yield job_names.current_job(view, message.namespace, message.job_name) or keys.NO_JOB
             else:
-                watches_unnamed |= message.kind in alerts.TIMED_KINDS and not message.job_id
+                unnamed += [message] if message.kind in alerts.TIMED_KINDS and not message.job_id else []
                 yield keys.pack_id(message.job_id)
-        packed_jobs = [keys.NO_JOB]
-        while watches_unnamed and (packed_jobs := self._jobs_after(packed_jobs[-1])):
+        coverage, after = RuleCoverage(unnamed), 0
+        while unnamed and (found := coverage.after(self._machine.view(), after)):
+            packed_jobs, after, cost = found
+            yield cost // _COST_PER_WORK
             yield from packed_jobs
 
-    def _jobs_after(self, packed_job: bytes) -> list[bytes]:
-        return [key for key, _ in islice(job_table.scan_beyond(self._machine.view(), packed_job), WORK_PER_POLL)]
-
-    def _check_some(self, packed_jobs: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
-        """Checks jobs from `packed_jobs`. Returns whether the work budget ran out first."""
+    def _check_some(self, packed_jobs: Iterator[bytes | int], now_ms: int, report: ReportAlerts) -> bool:
+        """Checks jobs from `packed_jobs`, in which a number is other work. Returns whether the budget ran out first."""
         view, work = self._machine.view(), 0
         for packed_job in packed_jobs:
-            job_row = job_table.get(view, packed_job)
-            if job_row and (rules := self._rules_of(packed_job, job_row)):
+            if isinstance(packed_job, int):
+                work += packed_job
+            elif (job_row := job_table.get(view, packed_job)) and (rules := self._rules_of(packed_job, job_row)):
                 search = OverdueSearch(view, self._machine.catalog, packed_job, job_row)
                 self._check_job(packed_job, rules, search, now_ms, report)
                 work += _SEARCH_WORK * len(rules) + _EXECUTION_WORK * search.examined

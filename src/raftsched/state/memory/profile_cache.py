@@ -72,8 +72,9 @@ class ProfileCache:
         self._profiles.pop(profile_id, None)
         self._columns.forget_one(profile_id)
         self._latest, self._latest_columns = ({}, {}), None
-        # This is the cache of `get_profile`, for queries in the write transaction.
+        # These are the caches of `get_profile` and of search/scopes.py, for queries in the write transaction.
         self._writer.shared.pop(command_pb2.Profile, None)
+        self._writer.shared.pop(profile_rows.StoredProfile, None)
         cached = max(len(self._settings.decoded), (self._columns.size - FEWEST_SLOTS) // 2)
         if cached > 2 * self._writer.entries(self._tables.profiles):
             self._forget_columns()

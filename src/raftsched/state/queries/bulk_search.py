@@ -114,7 +114,9 @@ def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterato
         wanted.unresolved = True
         yield from executions.newest_first(view, wanted, newest_id)
         return
-    for position, cost, found in jobs.by_id(view, action.jobs, newest_id + 1, newest_first=True):
+    # A pause also applies to a dormant schedule, which counts as paused.
+    scanned = states | {job_pb2.JOB_STATE_PAUSED} if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS else states
+    for position, cost, found in jobs.by_id(view, action.jobs, newest_id + 1, newest_first=True, states=scanned):
         job, job_row = found or (position, None)
         is_taken = job_row is not None and derived_state(view, job_row) in states
         if job_row and is_taken and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:

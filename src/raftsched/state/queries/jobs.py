@@ -29,10 +29,23 @@ from raftsched.store.meta import id_gaps, sweep_rows
 from raftsched.v1 import job_pb2
 
 _CACHED_PROFILES = 1_024
-_STATE_OF_FIRED = {
+# The state of a one-off job that has fired, by the status of its last execution.
+STATE_OF_FIRED: dict[int, int] = dict.fromkeys(ExecutionState, job_pb2.JOB_STATE_ACTIVE) | {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
     ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
     ExecutionState.CANCELLED: job_pb2.JOB_STATE_CANCELLED,
+}
+# The states that a job may have, by the value of its rows.JOB_STATE.
+STATES_OF_STORED: dict[int, tuple[int, ...]] = {
+    rows.JOB_WAITING: (job_pb2.JOB_STATE_SCHEDULED,),
+    rows.JOB_AWAITING_TICKS: (job_pb2.JOB_STATE_SCHEDULED,),
+    rows.JOB_FIRED: tuple(dict.fromkeys(STATE_OF_FIRED.values())),
+    rows.JOB_CANCELLED: (job_pb2.JOB_STATE_CANCELLED,),
+    rows.JOB_COMPLETED: (job_pb2.JOB_STATE_COMPLETED,),
+    rows.JOB_PAUSED: (job_pb2.JOB_STATE_PAUSED,),
+    rows.JOB_BLOCKED_PAUSED: (job_pb2.JOB_STATE_PAUSED,),
+    rows.JOB_BLOCKED: (job_pb2.JOB_STATE_BLOCKED,),
+    rows.JOB_UPSTREAM_FAILED: (job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_NOT_NEEDED),
 }
 
 
@@ -174,24 +187,16 @@ def derived_state(view: View, job_row: bytes, last_row: bytes | None = None) -> 
     A caller that has read `last_execution_row` already may pass it as `last_row`.
     """
     stored = job_row[rows.JOB_STATE]
-    if stored == rows.JOB_CANCELLED:
-        return job_pb2.JOB_STATE_CANCELLED
-    if stored == rows.JOB_COMPLETED:
-        return job_pb2.JOB_STATE_COMPLETED
-    if stored in rows.PAUSED_STATES:
-        return job_pb2.JOB_STATE_PAUSED
-    if stored == rows.JOB_BLOCKED:
-        return job_pb2.JOB_STATE_BLOCKED
     if stored == rows.JOB_UPSTREAM_FAILED:
         is_error_step = get_profile(view, job_row[rows.JOB_PROFILE]).dependency_rule == Rule.ANY_FAILED
         return job_pb2.JOB_STATE_NOT_NEEDED if is_error_step else job_pb2.JOB_STATE_UPSTREAM_FAILED
     if stored != rows.JOB_FIRED:
-        return job_pb2.JOB_STATE_SCHEDULED
+        return STATES_OF_STORED[stored][0]
     last = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
     status = last_row[rows.EXECUTION_STATUS] if last_row else ExecutionReader(view).status(last)
     if status is None:
         raise StoreCorrupt(f"execution {last} of a job is missing")
-    return _STATE_OF_FIRED.get(ExecutionState(status), job_pb2.JOB_STATE_ACTIVE)
+    return STATE_OF_FIRED[status]
 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:

@@ -14,18 +14,19 @@ executions in a range of 2 ** `bits` ids. They only widen, and are deleted with 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, reduce
 from itertools import islice, takewhile
 
+import lmdb
 import numpy as np
 from numpy.typing import NDArray
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.cursors import seek_back
 from raftsched.store.environment import Reader, View, level_of
 from raftsched.store.executions.batch import ExecutionBatch
@@ -118,6 +119,38 @@ def ids_in(view: View, index_state: int) -> tuple[Ints, int]:
         parts.append((sections[bits >> SECTION_BITS] << SECTION_BITS) + (bits & (_SECTION - 1)))
         count += len(some)
     return np.concatenate(parts), count
+
+
+def are_listed(view: View, statuses: Collection[int], ids: Ints) -> tuple[Mask | None, int]:
+    """Returns whether each of these executions has one of the statuses, and the number of bitmaps read.
+
+    Returns None instead if the index cannot tell, or would have to read more bitmaps than there are ids.
+    """
+    if _SUCCEEDED in statuses or unindexed_until(view):
+        return None, 0
+    view.catch_up()
+    cursor, sections = view.cursor(view.tables.execution_index), ids >> SECTION_BITS
+    first, last, left = arrays.smallest(sections), arrays.largest(sections), len(ids)
+    found = np.zeros(len(ids), np.bool_)
+    for index_state in [*statuses, RESOLVED] if _DEAD_LETTER in statuses else statuses:
+        bitmaps = [*islice(_bitmaps_between(cursor, index_state, first, last), left + 1)]
+        if (left := left - len(bitmaps)) < 0:
+            return None, len(ids)
+        if bitmaps:
+            listed = arrays.ints(np.frombuffer(b"".join([key for key, _ in bitmaps]), _KEY_FIELDS)["number"])
+            packed = np.frombuffer(b"".join([value for _, value in bitmaps]), np.uint8)
+            near = np.isin(sections, listed).nonzero()[0]
+            offsets = (listed.searchsorted(sections[near]) << SECTION_BITS | ~ids[near] & _SECTION - 1) >> 3
+            found[near] |= packed[offsets] >> (ids[near] & 7) & 1 != 0
+    return found, len(ids) - left
+
+
+def _bitmaps_between(
+    cursor: lmdb.Cursor[bytes], index_state: int, first: int, last: int
+) -> Iterator[tuple[bytes, bytes]]:
+    end = _KEY.pack(index_state, last + 1)
+    found = cursor.iternext() if cursor.set_range(_KEY.pack(index_state, first)) else ()
+    return takewhile(lambda row: row[0] < end, found)
 
 
 class IndexBuffer:

@@ -63,6 +63,11 @@ def get_definitions(reads: Reads, packed_jobs: Iterable[bytes]) -> dict[bytes, b
     return {packed_job: stored if stored[0] else _BLANK_HEAD + stored for packed_job, stored in found}
 
 
+def get_stored(view: View, packed_jobs: Sequence[bytes]) -> list[bytes]:
+    """Returns each job's definition or whole row, for a search in the bytes of names and labels; b"" for no job."""
+    return [stored or b"" for stored in view.get_each(view.tables.jobs, packed_jobs)]
+
+
 def get_many(reads: Reads, packed_jobs: Iterable[bytes]) -> list[_Row]:
     """Returns (key, row) for the jobs that exist, in the requested order."""
     found = reads.get_many(reads.tables.jobs, packed_jobs)

@@ -21,6 +21,7 @@ from raftsched.store.environment import Reader, Reads
 # profile_ids: that row -> profile
 # The concurrency key comes first because new keys get ascending ids, so their rows in `profile_ids` share pages.
 NARROW = struct.Struct(">III")
+_SETTINGS_ID = slice(8, 12)
 # interned: (keys.SETTINGS + 128, settings u32) -> namespace u32, queue u32, handler u32, serialized internal.v1.Profile
 #   without tenant and concurrency key
 SETTINGS = struct.Struct(">III")
@@ -93,15 +94,20 @@ def references(reader: Reader, row: bytes) -> tuple[int, ...]:
     return namespace, queue, tenant, handler, concurrency_key, settings
 
 
-def queues_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[int]:
-    """Returns the id of each profile's queue. Raises StoreCorrupt if a profile is missing."""
-    found = [row for _, row in reads.get_many(reads.tables.profiles, profile_keys)]
+def settings_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[bytes]:
+    """Returns a value for each profile that only profiles with the same settings share. Raises StoreCorrupt."""
+    found = reads.get_many(reads.tables.profiles, profile_keys)
     if len(found) < len(profile_keys):
         raise StoreCorrupt(f"{len(profile_keys) - len(found)} profiles are missing")
-    # Many narrow rows share their settings, which are read only once.
-    settings = [NARROW.unpack(row)[-1] if is_narrow(row) else row for row in found]
-    samples, place = dict(zip(settings, found, strict=True)), REFERENCE_KINDS.index(keys.QUEUE)
-    queues = {one: references(reads, row)[place] for one, row in samples.items()}
+    return [row[_SETTINGS_ID] if len(row) == NARROW.size else row for _, row in found]
+
+
+def queues_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[int]:
+    """Returns the id of each profile's queue. Raises StoreCorrupt if a profile is missing."""
+    settings = settings_of(reads, profile_keys)
+    # Many profiles share their settings, which are read only once.
+    samples = dict(zip(settings, profile_keys, strict=True))
+    queues = {one: SETTINGS.unpack_from(read(reads, key).settings_row)[1] for one, key in samples.items()}
     return [queues[one] for one in settings]
 
 

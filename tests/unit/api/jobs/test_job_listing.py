@@ -138,13 +138,13 @@ async def test_a_token_must_come_from_the_same_list(api: Api) -> None:
 async def test_a_long_search_returns_short_pages_with_a_next_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search_page, "PAGE_MAX_COST", 40)
     monkeypatch.setattr(search_page, "SLICE_COST", 10)
-    jobs = [job("common") for _ in range(100)] + [job("rare")]
+    jobs = [job("common") for _ in range(1_500)] + [job("rare")]
     (*_, rare) = await create(api, *jobs)
     wanted = job_pb2.JobFilter(handler="rare")
     first = await api.jobs.ListJobs(job_pb2.ListJobsRequest(filter=wanted))
     assert (list(first.jobs), bool(first.next_page_token)) == ([], True)
     assert await listed(api, handler="rare") == [rare]
-    assert len(await listed(api, handler="common", page_size=7)) == 100
+    assert len(await listed(api, handler="common", page_size=70)) == 1_500
 
 
 async def test_large_payloads_make_pages_short_enough_for_any_client(api: Api) -> None:

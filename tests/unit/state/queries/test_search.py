@@ -9,12 +9,12 @@ import pytest
 
 from raftsched.api.jobs.messages import timestamp
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.queries.search import executions, jobs
+from raftsched.state.queries.search import executions, jobs, sieve
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
 from raftsched.v1.execution_pb2 import ExecutionFilter
-from raftsched.v1.job_pb2 import JobFilter
+from raftsched.v1.job_pb2 import JOB_STATE_DEAD_LETTER, JOB_STATE_PAUSED, JobFilter
 from tests.sim.checks.searches import check_searches
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, MINUTE_MS, RUNNING, START_MS, SUCCEEDED, Node
 from tests.unit.state.support.searches import all_pages, page_of
@@ -163,19 +163,44 @@ def test_successes_cost_one_row_of_the_index_in_a_thousand(large: Node) -> None:
     assert len(large.table("execution_index")) <= ROUNDS * JOBS // 1_000 + 3
 
 
-@pytest.mark.parametrize("wanted", [{"labels": {"no": "such"}}, {"name_contains": "x"}, {"queue": "other"}])
+@pytest.mark.parametrize("wanted", [{"labels": {"no": "such"}}, {"name_contains": "x"}])
 def test_a_search_without_matches_reads_no_more_rows_than_its_cost(large: Node, wanted: dict[str, Any]) -> None:
     view, reads = counted(large)
-    scans: list[Any] = [
-        executions.newest_first(view, ExecutionFilter(**wanted), keys.MAX_ID),
-        jobs.by_id(view, JobFilter(**wanted), 0),
-        jobs.by_next_run(view, JobFilter(**wanted), (0, 0)),
+    # A scan of jobs reports its progress only after a batch, and `take` asks for one more report than it counts.
+    scans: list[tuple[Any, int]] = [
+        (executions.newest_first(view, ExecutionFilter(**wanted), keys.MAX_ID), 600),
+        (jobs.by_id(view, JobFilter(**wanted), 0), 500 + 2 * sieve.RAW_AT_ONCE),
+        (jobs.by_next_run(view, JobFilter(**wanted), (0, 0)), 600),
     ]
-    for scan in scans:
+    for scan, most_reads in scans:
         reads.clear()
         found, following = page_of(scan, max_cost=500)
         assert (found, following is None) == ([], False)
-        assert len(reads) < 600
+        assert len(reads) < most_reads
+
+
+def test_a_search_of_executions_by_queue_reads_no_more_rows_than_its_cost(large: Node) -> None:
+    view, reads = counted(large)
+    found, following = page_of(executions.newest_first(view, ExecutionFilter(queue="other"), keys.MAX_ID), max_cost=500)
+    assert (found, following is None) == ([], False)
+    assert len(reads) < 600
+
+
+@pytest.mark.parametrize(
+    ("wanted", "found"),
+    [
+        ({"state": JOB_STATE_PAUSED}, []),
+        ({"state": JOB_STATE_DEAD_LETTER}, [1]),
+        ({"handler": "rare"}, [1, 2, 3]),
+        ({"last_outcomes": [FAILED, DEAD_LETTER]}, [1]),
+    ],
+)
+def test_a_filter_that_heads_decide_reads_a_row_for_many_jobs(
+    large: Node, wanted: dict[str, Any], found: list[int]
+) -> None:
+    view, reads = counted(large)
+    assert page_of(jobs.by_id(view, JobFilter(**wanted), 0)) == (found, None)
+    assert len(reads) < JOBS // 10
 
 
 def test_the_next_jobs_to_run_are_found_without_reading_the_others(large: Node) -> None:

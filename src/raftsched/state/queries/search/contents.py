@@ -88,6 +88,20 @@ class Contents:
         # A range of job ids that belong to no workflow.
         self._no_steps = range(0)
 
+    @property
+    def reads_rows(self) -> bool:
+        """Whether `candidate_jobs` rules out more than `with_key_and_payload`."""
+        return self._text is not None
+
+    def with_key_and_payload(self, jobs: Collection[bytes]) -> set[bytes]:
+        """Returns the jobs that batched reads of their keys and payloads cannot rule out. It ignores `text`."""
+        jobs = self._with_key(jobs)
+        if self._arguments:
+            jobs = self._with_payload(self._arguments.may_be_in, jobs)
+        if self._part:
+            jobs = self._with_payload(self._part.is_in_payload, jobs)
+        return set(jobs)
+
     def candidate_jobs(self, found: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Returns the (key, row) pairs that batched reads cannot rule out, such as all jobs with a large payload."""
         jobs = self._candidates(dict(found))
@@ -116,15 +130,11 @@ class Contents:
 
     def _candidates(self, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
         """Returns the jobs that may match by anything but their handler."""
-        jobs = self._with_key(job_rows)
-        if self._arguments:
-            jobs = self._with_payload(self._arguments.may_be_in, jobs)
-        if self._part:
-            jobs = self._with_payload(self._part.is_in_payload, jobs)
+        jobs = self.with_key_and_payload(job_rows)
         if self._text:
             titled = self._titled(self._text, {job: job_rows[job] for job in jobs})
             jobs = self._with_payload(self._text.is_in_payload, jobs) | titled
-        return set(jobs)
+        return jobs
 
     def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, payload: tuple[Table, bytes]) -> bool:
         if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, *payload)):

@@ -7,7 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failure_groups import Grouper
-from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name
+from raftsched.state.queries.jobs import STATES_OF_STORED, derived_state, get_profile, jobs_of_name
 from raftsched.state.queries.search import contents
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Mask
@@ -34,12 +34,6 @@ _BYTES_PER_COST = 1_024
 # Pythons with different Unicode tables, and a filter must match the same items on each.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
 _STATES = tuple(map(int, ExecutionState))
-_OF_FIRED = (
-    job_pb2.JOB_STATE_ACTIVE,
-    job_pb2.JOB_STATE_SUCCEEDED,
-    job_pb2.JOB_STATE_DEAD_LETTER,
-    job_pb2.JOB_STATE_CANCELLED,
-)
 
 
 class _Matcher:
@@ -128,17 +122,6 @@ class JobMatcher(_Matcher):
         self._only_recurring = wanted.recurring
         self._executions = ExecutionReader(view)
 
-    def candidates(self, jobs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Returns the (key, row) pairs that cheap checks cannot rule out. That spares most rows of a scan a call."""
-        for packed in self._packed_labels:
-            jobs = [job for job in jobs if job[1].find(packed) >= 0]
-        if self._names:
-            jobs = [job for job in jobs if self._profiles.get(job[1][rows.JOB_PROFILE], True)]
-        if self._contents:
-            self.cost += len(jobs)
-            jobs = self._contents.candidate_jobs(jobs)
-        return jobs
-
     def matches(self, packed_job: bytes, job_row: bytes) -> bool:
         self.cost += 1
         return (
@@ -157,7 +140,7 @@ class JobMatcher(_Matcher):
 
     def _state_matches(self, job_row: bytes) -> bool:
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
-            if self._state not in _OF_FIRED:
+            if self._state not in STATES_OF_STORED[rows.JOB_FIRED]:
                 return False
             self.cost += DECODE_COST
         return derived_state(self._view, job_row) == self._state
