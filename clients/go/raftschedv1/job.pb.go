@@ -3296,8 +3296,13 @@ type ListJobsRequest struct {
 	RecentRuns uint32 `protobuf:"varint,11,opt,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
 	// Sets Job.payload_preview. Since 0.5.0.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Lists only the jobs of hosts, and finds them by their names instead of scanning all jobs. Such a job runs a command
+	// or has the label `host`, and its name begins with a queue's name and a slash, as in "db1/backup". A crontab line
+	// that still has its name from release 0.5.0 counts too. The list has the newest job of each name, sorted by
+	// namespace and name, so `order` must be unset. Its pages have no `progress`. Since 1.0.0.
+	HostJobs      bool `protobuf:"varint,31,opt,name=host_jobs,json=hostJobs,proto3" json:"host_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListJobsRequest) Reset() {
@@ -3375,6 +3380,13 @@ func (x *ListJobsRequest) GetRecentRuns() uint32 {
 func (x *ListJobsRequest) GetPayloadPreviews() bool {
 	if x != nil {
 		return x.PayloadPreviews
+	}
+	return false
+}
+
+func (x *ListJobsRequest) GetHostJobs() bool {
+	if x != nil {
+		return x.HostJobs
 	}
 	return false
 }
@@ -6039,7 +6051,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"K\n" +
 	"\x0eGetJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xa7\x02\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.raftsched.v1.JobFilterR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -6050,7 +6062,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	" \x01(\x0e2\x16.raftsched.v1.JobOrderR\x05order\x12\x1f\n" +
 	"\vrecent_runs\x18\v \x01(\rR\n" +
 	"recentRuns\x12)\n" +
-	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\",\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\x12\x1b\n" +
+	"\thost_jobs\x18\x1f \x01(\bR\bhostJobs\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
 	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\x9d\x05\n" +
 	"\tJobFilter\x12\x1c\n" +

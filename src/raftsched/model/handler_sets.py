@@ -11,6 +11,8 @@ HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
 SHELL_HANDLER = "shell.run"
 # The label that names the declaration from which `apply` has made one job for each host.
 DECLARED_AS_LABEL = "declared-as"
+# The label that names the host for which `apply` or an import has made a job.
+HOST_LABEL = "host"
 # The label of a job that was imported from a crontab's line.
 CRONTAB_SOURCE_LABEL = "crontab.source"
 DIGEST_BYTES = 16

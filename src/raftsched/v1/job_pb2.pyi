@@ -602,7 +602,7 @@ class GetJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ListJobsRequest(_message.Message):
-    __slots__ = ("filter", "page_size", "page_token", "read", "order", "recent_runs", "payload_previews")
+    __slots__ = ("filter", "page_size", "page_token", "read", "order", "recent_runs", "payload_previews", "host_jobs")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -610,6 +610,7 @@ class ListJobsRequest(_message.Message):
     ORDER_FIELD_NUMBER: _ClassVar[int]
     RECENT_RUNS_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_PREVIEWS_FIELD_NUMBER: _ClassVar[int]
+    HOST_JOBS_FIELD_NUMBER: _ClassVar[int]
     filter: JobFilter
     page_size: int
     page_token: str
@@ -617,7 +618,8 @@ class ListJobsRequest(_message.Message):
     order: JobOrder
     recent_runs: int
     payload_previews: bool
-    def __init__(self, filter: _Optional[_Union[JobFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ..., order: _Optional[_Union[JobOrder, str]] = ..., recent_runs: _Optional[int] = ..., payload_previews: bool = ...) -> None: ...
+    host_jobs: bool
+    def __init__(self, filter: _Optional[_Union[JobFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ..., order: _Optional[_Union[JobOrder, str]] = ..., recent_runs: _Optional[int] = ..., payload_previews: bool = ..., host_jobs: bool = ...) -> None: ...
 
 class SearchProgress(_message.Message):
     __slots__ = ("fraction",)

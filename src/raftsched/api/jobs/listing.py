@@ -1,17 +1,20 @@
-"""Implements ListJobs: a filtered, paged search of jobs, ordered by id or by next run time.
+"""Implements ListJobs: a filtered, paged search of jobs, ordered by id, by next run time or by name.
 
 A page may hold few or no jobs although more follow, because the search of one page has a bounded cost.
 """
 
+from contextlib import suppress
+
 from raftsched.api.jobs.messages import listed_job, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
-from raftsched.api.search.paging import Listing, Paging
+from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.api.search.search_page import SearchPage, job_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import listed_record, waiting_of
 from raftsched.state.queries.occurrences import recent_runs
-from raftsched.state.queries.search import contents, jobs
+from raftsched.state.queries.search import contents, host_jobs, jobs
+from raftsched.store import keys
 from raftsched.store.environment import Store, View
 from raftsched.store.files.prefetch import Prefetcher
 from raftsched.store.rows import SkippedRow
@@ -37,10 +40,15 @@ class JobListing:
             raise InvalidField(
                 f"at most {MAX_RECENT_RUNS} are allowed", field="recent_runs", limit=str(MAX_RECENT_RUNS)
             )
-        self._request = request
+        if request.host_jobs and request.order:
+            raise InvalidField("cannot be combined with host_jobs, which sorts by name", field="order")
+        self._request, self._scope = request, canonical_bytes(request.filter)
         is_search = contents.is_used(request.filter)
         self._order = request.order or (job_pb2.JOB_ORDER_NEWEST if is_search else job_pb2.JOB_ORDER_OLDEST)
-        self._paging = Paging(request, _LISTINGS[self._order], canonical_bytes(request.filter))
+        if request.host_jobs:
+            self._limit, self._first_name = page_size(request.page_size), _name_key(request.page_token, self._scope)
+        else:
+            self._paging = Paging(request, _LISTINGS[self._order], self._scope)
         self._listed: set[int] = set()
 
     async def fetch_page(self, store: Store) -> job_pb2.ListJobsResponse:
@@ -48,7 +56,9 @@ class JobListing:
         with store.read() as view:
             wanted, state = resolved_job_filter(view, self._request.filter), view.state()
         gather = self._by_next_run if self._order == job_pb2.JOB_ORDER_NEXT_RUN else self._by_id
-        response = await gather(store, wanted, state.jobs)
+        response = await (
+            self._of_hosts(store, wanted) if self._request.host_jobs else gather(store, wanted, state.jobs)
+        )
         response.index = state.applied_index
         return response
 
@@ -95,6 +105,17 @@ class JobListing:
             response.progress.fraction = progress(first_ms, due_ms + within_ms, last_ms + 1).fraction / 2
         return response
 
+    async def _of_hosts(self, store: Store, wanted: job_pb2.JobFilter) -> job_pb2.ListJobsResponse:
+        page = SearchPage[job_pb2.Job, bytes](
+            lambda view, start: host_jobs.by_name(view, wanted, start),
+            self._job,
+            limit=self._limit,
+            match_cost=_RUN_COST * self._request.recent_runs,
+        )
+        following = await page.fill(store, self._first_name, on_thread=contents.reads_payloads(wanted))
+        token = "" if following is None else encode_text_token(Listing.HOST_JOBS, self._scope, following.hex())
+        return job_pb2.ListJobsResponse(jobs=page.items, next_page_token=token)
+
     def _job(self, view: View, job_id: int, job_row: bytes) -> job_pb2.Job | None:
         # Skip a job that has already been listed. When the list is sorted by next run time, a job that fires during the
         # search moves to a later position, where the search finds it again.
@@ -110,3 +131,12 @@ class JobListing:
                 waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
         return job
+
+
+def _name_key(page_token: str, scope: bytes) -> bytes:
+    """Returns the position in a token of the jobs of hosts. Raises InvalidField."""
+    text = decode_text_token(page_token, Listing.HOST_JOBS, scope)
+    with suppress(ValueError):
+        if len(position := bytes.fromhex(text)) <= keys.MAX_KEY_BYTES:
+            return position
+    raise InvalidField("The page token does not come from an earlier response.", field="page_token")

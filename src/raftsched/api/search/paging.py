@@ -52,6 +52,7 @@ class Listing(IntEnum):
     WORKFLOW_RUNS = 91
     WORKFLOW_RUN = 92
     ALERTS = 130
+    HOST_JOBS = 140
     GRANTS = 160
     CHILDREN = 170
     JOURNAL = 171

@@ -2,12 +2,14 @@
 
 import sys
 from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.hosts.labels import DECLARED_AS_LABEL
+from raftsched.cli.hosts.labels import DECLARED_AS_LABEL, HOST_LABEL
 from raftsched.cli.hosts.statuses import RECENT_RUNS, HostStatus, host_statuses
 from raftsched.cli.parsing.input_warnings import print_warnings, warn
 from raftsched.cli.parsing.names import QUEUE, namespace_option
@@ -18,9 +20,12 @@ from raftsched.cli.printing.output import print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.searching import ProgressLine
 from raftsched.client import AlertKind, Host, Job, NodeTooOld, SyncClient
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _DETAIL_LENGTH = 400
+# A search of all jobs recommends --host-jobs once it has taken this many pages.
+_MANY_PAGES = 5
 
 
 @click.command("hosts", epilog=EXIT_CODES_HELP)
@@ -34,10 +39,20 @@ _DETAIL_LENGTH = 400
     metavar="KEY=VALUE",
     help="Match this label; repeat to require several.",
 )
+@click.option(
+    "--host-jobs",
+    is_flag=True,
+    help="Read only the jobs of hosts, as `crontab import` and `apply` make them; fast in any cluster.",
+)
 @namespace_option
 @connects_and_watches
 def hosts(
-    connection: Connection, name: str | None, host: str | None, labels: tuple[tuple[str, str], ...], namespace: str
+    connection: Connection,
+    name: str | None,
+    host: str | None,
+    labels: tuple[tuple[str, str], ...],
+    host_jobs: bool,
+    namespace: str,
 ) -> None:
     """Show on which hosts jobs failed or did not run.
 
@@ -47,26 +62,29 @@ def hosts(
 
     \b
     Examples:
-      raftsched hosts
-      raftsched hosts backup --watch
-      raftsched hosts --host db1
+      raftsched hosts --host-jobs
+      raftsched hosts --host-jobs backup --watch
+      raftsched hosts --host-jobs --host db1
       raftsched hosts --label team=billing --json
     """
     wanted = required_labels([*labels, *([(DECLARED_AS_LABEL, name)] if name else [])])
     with connection.client(namespace) as client, ProgressLine(connection) as progress:
-        jobs = client.list(
+        search = partial(
+            client.list,
             labels=wanted,
             queue=host or "",
             recurring=not wanted,
             recent_runs=RECENT_RUNS,
             page_size=PAGE_SIZE_MAX,
             linearizable=True,
-            on_progress=progress.show,
+        )
+        jobs = (
+            _jobs_of_hosts(search, progress) if host_jobs else list(search(on_progress=_advising(connection, progress)))
         )
         errors = {}
         with suppress(NodeTooOld):
             errors = {one.job_id: one.error for one in client.alerts() if one.kind is AlertKind.STANDARD_ERROR}
-        statuses = host_statuses(listed := list(jobs), _hosts_of(client, listed), errors)
+        statuses = host_statuses(jobs, _hosts_of(client, jobs), errors)
         if not statuses:
             advice = "NAME is a job with `hosts` in an apply file; for a single job, use `raftsched why`"
             raise Failure("no job matches", exit_code=NOT_FOUND, reason="JOB_NOT_FOUND", advice=advice if name else "")
@@ -78,6 +96,37 @@ def hosts(
     if problems:
         print_warnings()
         sys.exit(ERROR)
+
+
+def _jobs_of_hosts(search: Callable[..., Iterator[Job]], progress: ProgressLine) -> list[Job]:
+    try:
+        return list(search(host_jobs=True))
+    except NodeTooOld:
+        warn("all jobs were searched, because finding those of hosts by name needs raftsched 1.0.0 on the nodes")
+        found = search(on_progress=progress.show)
+        return [job for job in found if job.handler == SHELL_HANDLER or HOST_LABEL in job.labels]
+
+
+def _advising(connection: Connection, progress: ProgressLine) -> Callable[[float], None]:
+    """Returns a callback that shows a search's progress, and recommends --host-jobs while a long search still runs."""
+    pages = 0
+    advice = "this cluster has many jobs; `raftsched hosts --host-jobs` reads only those of hosts"
+    # The client calls back on its own thread, which lacks the command's context.
+    context = click.get_current_context()
+
+    def on_progress(fraction: float) -> None:
+        nonlocal pages
+        pages += 1
+        if pages == _MANY_PAGES:
+            with context.scope(cleanup=False):
+                warn(advice)
+                # With --json, a failure must leave nothing but its document on standard error.
+                if not connection.as_json:
+                    progress.erase()
+                    print_warnings()
+        progress.show(fraction)
+
+    return on_progress
 
 
 def _hosts_of(client: SyncClient, jobs: list[Job]) -> dict[tuple[str, str], Host]:

@@ -68,6 +68,7 @@ class SearchCalls(ClientPart):
         oldest_first: bool = False,
         payload_previews: bool = False,
         arguments: Arguments | None = None,
+        host_jobs: bool = False,
     ) -> AsyncIterator[Job]:
         """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -78,6 +79,8 @@ class SearchCalls(ClientPart):
             oldest_first: With `arguments`, `text`, `payload_contains` or `key`, the order OLDEST becomes NEWEST, unless
                 this is set.
             payload_previews: Sets each job's `payload_preview`.
+            host_jobs: Lists only the jobs that crontab imports and declarations with `hosts` have made, sorted by
+                name, without scanning other jobs. It cannot be combined with `order`, and needs nodes of 1.0.0.
         """
         where = JobFilter(
             namespace=namespace,
@@ -100,6 +103,7 @@ class SearchCalls(ClientPart):
             filter=job_filter(where, self.namespace),
             page_size=page_size,
             recent_runs=recent_runs,
+            host_jobs=host_jobs,
             payload_previews=payload_previews,
         )
         if order != JobOrder.OLDEST or (oldest_first and (arguments or text or payload_contains or key)):

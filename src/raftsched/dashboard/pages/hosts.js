@@ -11,6 +11,7 @@ import { duration, ms } from "../lib/time.js";
 import { commandOf } from "../panels/command.js";
 import { visible } from "../ui/data.js";
 import { chip, exactFilter, filters } from "../ui/filters.js";
+import { findsHostJobs, isLevelKnown } from "../ui/job-search.js";
 import { empty, heading, link, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded, searchState } from "../ui/loaded.js";
 import { alertLine, inNamespace, jobName } from "../ui/names.js";
@@ -33,14 +34,16 @@ const UNFILTERED_PAGES = 30;
 const WHOLE_LIST = { all: true, everyMs: 3000 };
 
 export function hostsPage() {
-  const { name, host, label, handler, namespace } = route().query;
+  const { name, host, label, handler, namespace, search } = route().query;
   const labels = [name && `${DECLARED_AS_LABEL}=${name}`, label].filter((one) => !!one).map(String);
   const listsJobs = !!(labels.length || host || handler);
   const where = { namespace, queue: host, handler, labels, recurring: !labels.length };
+  const byName = !(search || label || handler) && findsHostJobs();
+  const pages = byName || labels.length || host ? Number.POSITIVE_INFINITY : UNFILTERED_PAGES;
   const jobs = read(
     "GET /api/jobs",
-    { ...where, recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS, limit: API_PAGE_SIZE },
-    { ...WHOLE_LIST, pages: labels.length || host ? Number.POSITIVE_INFINITY : UNFILTERED_PAGES },
+    { ...where, host_jobs: byName || undefined, recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS, limit: API_PAGE_SIZE },
+    { ...WHOLE_LIST, pages, waits: !isLevelKnown() },
   );
   const matching = jobs.data?.items.filter(
     (job) => listsJobs || job.labels[HOST_LABEL] || job.handler === SHELL_HANDLER,
@@ -73,6 +76,13 @@ export function hostsPage() {
         !rows.length &&
           !jobs.pending &&
           empty("No job matches", prose("Declare a job with `hosts` in an apply file, or import a crontab.")),
+        byName &&
+          h(
+            "p.muted",
+            {},
+            "A job is listed only if its name begins with its host's queue, as in db1/backup. ",
+            h("a", { href: hrefWith({ search: "all" }) }, "Search all jobs"),
+          ),
       ]),
     ),
   ];
@@ -222,8 +232,15 @@ function runTime({ job }) {
   return latest === undefined ? NOTHING : twoLines(duration(latest), earlier.length > 0 && `was ${duration(median)}`);
 }
 
+/**
+ * Returns the query parameter without which the page of a job's host may lack the job.
+ * @param {Api.Job} job
+ */
+const searchOf = ({ name, queue, handler, labels }) =>
+  name?.startsWith(`${queue}/`) && (handler === SHELL_HANDLER || labels[HOST_LABEL]) ? undefined : "all";
+
 /** @param {HostStatus} one */
-const hostLink = ({ host, job }) => link(host, "hosts", { host: job.queue, namespace: route().query.namespace });
+const hostLink = ({ host, job }) => link(host, "hosts", { host: job.queue, namespace: route().query.namespace, search: searchOf(job) });
 
 /** @param {HostStatus} one */
 const hostJobLink = ({ job }) => link(inNamespace(job.namespace, jobName(job)), `jobs/${job.job_id}`);

@@ -15,6 +15,7 @@ const STEPS_LEVEL = 3;
 const CONTENTS_LEVEL = 5;
 const ARGUMENT_LEVEL = 6;
 const RANKING_LEVEL = 6;
+const HOST_JOBS_LEVEL = 8;
 const TEXT_MAX_LENGTH = 200;
 // A preview is not JSON: it may be cut off, and its escapes are decoded.
 const PREVIEWED_COMMAND = /^{"command": ?"(.*?)(?:", ?"(?:stdin|env|user)":|"}$|$)/s;
@@ -75,6 +76,9 @@ export const previews = () => ({ payload_previews: level() >= CONTENTS_LEVEL });
 
 /** Returns the request field that asks for the largest failure groups, each counted over all executions. */
 export const ranked = () => ({ ranked: level() >= RANKING_LEVEL || undefined });
+
+/** Whether every node can find the jobs of hosts without a search of all jobs. */
+export const findsHostJobs = () => level() >= HOST_JOBS_LEVEL;
 
 /** @param {string} text */
 const oneLine = (text) => visible(text).replace(/\s+/g, " ");

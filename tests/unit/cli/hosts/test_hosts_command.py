@@ -3,6 +3,9 @@
 import json
 from typing import Any
 
+import pytest
+
+from raftsched.cli.hosts import command as hosts_command
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
@@ -101,3 +104,22 @@ def test_a_missed_start_deadline_is_named(cli: CommandLine) -> None:
         fleet.wait_for("SKIPPED")["detail"]
         == "the latest tick was skipped: no worker took it before its start deadline"
     )
+
+
+def test_host_jobs_leaves_out_other_recurring_jobs_and_a_long_search_recommends_it(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fleet = Fleet(cli, "hosts-many")
+    fleet.apply(SHELL_QUEUE, "web1")
+    for user in range(6):
+        fleet.job("create", "digest", "--name", f"digest-{user}", "--cron", "0 0 1 1 *")
+    advice, command = "hosts --host-jobs", ("hosts", "--namespace", "hosts-many")
+    assert [one["job_name"] for one in fleet.lines("--host-jobs")] == ["web1/backup", "shell/backup"]
+    assert fleet.lines("--host-jobs", "backup", "--host", "web1") == fleet.lines("--host", "web1")
+    assert advice not in cli.run(*command).stderr
+    monkeypatch.setattr(hosts_command, "PAGE_SIZE_MAX", 1)
+    assert len(fleet.lines()) == 8
+    for options in ((), ("--json",)):
+        result = cli.run(*options, *command)
+        assert (result.exit_code, result.stderr.count(advice)) == (1, 1)
+    assert advice not in cli.run(*command, "--host-jobs").stderr
