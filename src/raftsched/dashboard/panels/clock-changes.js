@@ -3,7 +3,7 @@
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { count, plural, sum } from "../lib/format.js";
-import { MINUTE_MS } from "../lib/time.js";
+import { HOUR_MS } from "../lib/time.js";
 import { card, code, empty } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { ago } from "../ui/times.js";
@@ -11,7 +11,8 @@ import { ago } from "../ui/times.js";
 const SHOWN_SCHEDULES = 20;
 
 export function clockChanges() {
-  const reading = read("GET /api/clock-changes", { limit: 1000 }, { all: true, everyMs: 5 * MINUTE_MS });
+  // The node reads every stored schedule for this list, which changes rarely.
+  const reading = read("GET /api/clock-changes", { limit: 1000 }, { all: true, everyMs: HOUR_MS });
   return card(
     "Coming clock changes",
     "all schedules, one year ahead",
