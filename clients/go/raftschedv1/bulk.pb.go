@@ -587,7 +587,9 @@ type PreviewBulkActionResponse struct {
 	// The different texts in which this page has found the filter's substrings; empty if the filter has none. Show them
 	// before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of
 	// equal texts from all pages, and keep the first 10 in that order.
-	Matches       []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
+	Matches []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
+	// Set on every page but the last, by nodes of 1.0.0 and later.
+	Progress      *SearchProgress `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -667,6 +669,13 @@ func (x *PreviewBulkActionResponse) GetDueJobs() *DueJobs {
 func (x *PreviewBulkActionResponse) GetMatches() []*BulkMatch {
 	if x != nil {
 		return x.Matches
+	}
+	return nil
+}
+
+func (x *PreviewBulkActionResponse) GetProgress() *SearchProgress {
+	if x != nil {
+		return x.Progress
 	}
 	return nil
 }
@@ -1207,7 +1216,7 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\x92\x02\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xcc\x02\n" +
 	"\x19PreviewBulkActionResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -1216,7 +1225,8 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\vexample_ids\x18\x05 \x03(\x04R\n" +
 	"exampleIds\x120\n" +
 	"\bdue_jobs\x18\x06 \x01(\v2\x15.raftsched.v1.DueJobsR\adueJobs\x121\n" +
-	"\amatches\x18\a \x03(\v2\x17.raftsched.v1.BulkMatchR\amatches\"5\n" +
+	"\amatches\x18\a \x03(\v2\x17.raftsched.v1.BulkMatchR\amatches\x128\n" +
+	"\bprogress\x18\b \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"5\n" +
 	"\tBulkMatch\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\"~\n" +
@@ -1309,6 +1319,7 @@ var file_raftsched_v1_bulk_proto_goTypes = []any{
 	(*Caller)(nil),                    // 18: raftsched.v1.Caller
 	(*timestamppb.Timestamp)(nil),     // 19: google.protobuf.Timestamp
 	(*ReadOptions)(nil),               // 20: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),            // 21: raftsched.v1.SearchProgress
 }
 var file_raftsched_v1_bulk_proto_depIdxs = []int32{
 	0,  // 0: raftsched.v1.BulkAction.kind:type_name -> raftsched.v1.BulkKind
@@ -1325,28 +1336,29 @@ var file_raftsched_v1_bulk_proto_depIdxs = []int32{
 	20, // 11: raftsched.v1.PreviewBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
 	3,  // 12: raftsched.v1.PreviewBulkActionResponse.due_jobs:type_name -> raftsched.v1.DueJobs
 	7,  // 13: raftsched.v1.PreviewBulkActionResponse.matches:type_name -> raftsched.v1.BulkMatch
-	2,  // 14: raftsched.v1.CreateBulkActionRequest.action:type_name -> raftsched.v1.BulkAction
-	2,  // 15: raftsched.v1.CreateBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	20, // 16: raftsched.v1.GetBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
-	2,  // 17: raftsched.v1.GetBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	20, // 18: raftsched.v1.ListBulkActionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	2,  // 19: raftsched.v1.ListBulkActionsResponse.actions:type_name -> raftsched.v1.BulkAction
-	2,  // 20: raftsched.v1.CancelBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
-	5,  // 21: raftsched.v1.BulkService.PreviewBulkAction:input_type -> raftsched.v1.PreviewBulkActionRequest
-	8,  // 22: raftsched.v1.BulkService.CreateBulkAction:input_type -> raftsched.v1.CreateBulkActionRequest
-	10, // 23: raftsched.v1.BulkService.GetBulkAction:input_type -> raftsched.v1.GetBulkActionRequest
-	12, // 24: raftsched.v1.BulkService.ListBulkActions:input_type -> raftsched.v1.ListBulkActionsRequest
-	14, // 25: raftsched.v1.BulkService.CancelBulkAction:input_type -> raftsched.v1.CancelBulkActionRequest
-	6,  // 26: raftsched.v1.BulkService.PreviewBulkAction:output_type -> raftsched.v1.PreviewBulkActionResponse
-	9,  // 27: raftsched.v1.BulkService.CreateBulkAction:output_type -> raftsched.v1.CreateBulkActionResponse
-	11, // 28: raftsched.v1.BulkService.GetBulkAction:output_type -> raftsched.v1.GetBulkActionResponse
-	13, // 29: raftsched.v1.BulkService.ListBulkActions:output_type -> raftsched.v1.ListBulkActionsResponse
-	15, // 30: raftsched.v1.BulkService.CancelBulkAction:output_type -> raftsched.v1.CancelBulkActionResponse
-	26, // [26:31] is the sub-list for method output_type
-	21, // [21:26] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	21, // 14: raftsched.v1.PreviewBulkActionResponse.progress:type_name -> raftsched.v1.SearchProgress
+	2,  // 15: raftsched.v1.CreateBulkActionRequest.action:type_name -> raftsched.v1.BulkAction
+	2,  // 16: raftsched.v1.CreateBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	20, // 17: raftsched.v1.GetBulkActionRequest.read:type_name -> raftsched.v1.ReadOptions
+	2,  // 18: raftsched.v1.GetBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	20, // 19: raftsched.v1.ListBulkActionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	2,  // 20: raftsched.v1.ListBulkActionsResponse.actions:type_name -> raftsched.v1.BulkAction
+	2,  // 21: raftsched.v1.CancelBulkActionResponse.action:type_name -> raftsched.v1.BulkAction
+	5,  // 22: raftsched.v1.BulkService.PreviewBulkAction:input_type -> raftsched.v1.PreviewBulkActionRequest
+	8,  // 23: raftsched.v1.BulkService.CreateBulkAction:input_type -> raftsched.v1.CreateBulkActionRequest
+	10, // 24: raftsched.v1.BulkService.GetBulkAction:input_type -> raftsched.v1.GetBulkActionRequest
+	12, // 25: raftsched.v1.BulkService.ListBulkActions:input_type -> raftsched.v1.ListBulkActionsRequest
+	14, // 26: raftsched.v1.BulkService.CancelBulkAction:input_type -> raftsched.v1.CancelBulkActionRequest
+	6,  // 27: raftsched.v1.BulkService.PreviewBulkAction:output_type -> raftsched.v1.PreviewBulkActionResponse
+	9,  // 28: raftsched.v1.BulkService.CreateBulkAction:output_type -> raftsched.v1.CreateBulkActionResponse
+	11, // 29: raftsched.v1.BulkService.GetBulkAction:output_type -> raftsched.v1.GetBulkActionResponse
+	13, // 30: raftsched.v1.BulkService.ListBulkActions:output_type -> raftsched.v1.ListBulkActionsResponse
+	15, // 31: raftsched.v1.BulkService.CancelBulkAction:output_type -> raftsched.v1.CancelBulkActionResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_bulk_proto_init() }

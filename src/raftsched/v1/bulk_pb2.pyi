@@ -113,7 +113,7 @@ class PreviewBulkActionRequest(_message.Message):
     def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class PreviewBulkActionResponse(_message.Message):
-    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs", "matches")
+    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs", "matches", "progress")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -121,6 +121,7 @@ class PreviewBulkActionResponse(_message.Message):
     EXAMPLE_IDS_FIELD_NUMBER: _ClassVar[int]
     DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
     MATCHES_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: str
     index: int
@@ -128,7 +129,8 @@ class PreviewBulkActionResponse(_message.Message):
     example_ids: _containers.RepeatedScalarFieldContainer[int]
     due_jobs: DueJobs
     matches: _containers.RepeatedCompositeFieldContainer[BulkMatch]
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., matches: _Optional[_Iterable[_Union[BulkMatch, _Mapping]]] = ...) -> None: ...
+    progress: _job_pb2.SearchProgress
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., matches: _Optional[_Iterable[_Union[BulkMatch, _Mapping]]] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class BulkMatch(_message.Message):
     __slots__ = ("text", "count")

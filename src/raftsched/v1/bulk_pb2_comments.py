@@ -36,6 +36,7 @@ COMMENTS = {
     'raftsched.v1.PreviewBulkActionResponse.example_ids': "The ids of the page's first 10 matches. A due job that has not fired is omitted, because it has no execution id yet.",
     'raftsched.v1.PreviewBulkActionResponse.due_jobs': 'For BulkAction.due_jobs; take it from the first page. Unset if the action selects no due jobs.',
     'raftsched.v1.PreviewBulkActionResponse.matches': "The different texts in which this page has found the filter's substrings; empty if the filter has none. Show them before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of equal texts from all pages, and keep the first 10 in that order.",
+    'raftsched.v1.PreviewBulkActionResponse.progress': 'Set on every page but the last, by nodes of 1.0.0 and later.',
     'raftsched.v1.BulkMatch': 'One of the different texts that a substring matches.',
     'raftsched.v1.BulkMatch.text': 'The substring with the rest of its value, which is in lower case: "order_id=47110" for the substring "4711".',
     'raftsched.v1.BulkMatch.count': 'The number of items in which this is the first match.',

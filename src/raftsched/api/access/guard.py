@@ -35,6 +35,7 @@ from raftsched.v1.audit_pb2 import Caller
 
 Behaviour = Callable[[Any, RpcContext], Awaitable[Any]]
 FindJobs = Callable[[View], Iterable[int]]
+RunOnThread = Callable[[Callable[[], None]], Awaitable[None]]
 
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
 _REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
@@ -153,13 +154,13 @@ def call_of(context: RpcContext) -> Call | None:
     return found if isinstance(found, Call) else None
 
 
-async def require_queues(context: RpcContext, find: FindJobs) -> None:
+async def require_queues(context: RpcContext, find: FindJobs, run: RunOnThread = asyncio.to_thread) -> None:
     """Raises PermissionDenied unless the caller may run the jobs that `find` returns, and their downstream jobs.
 
     A service calls this when it learns only from a name, a plan or a filter which jobs a request affects.
     """
     if (call := call_of(context)) is not None:
-        await call.guard.authorize_jobs(call, find)
+        await call.guard.authorize_jobs(call, find, run)
 
 
 def observe(context: RpcContext, rehearse: Callable[[Grant], str]) -> None:
@@ -390,10 +391,10 @@ class Guard:
             else:
                 self.record(call, await self._check(call, copy.deepcopy(request)))
 
-    async def authorize_jobs(self, call: Call, find: FindJobs) -> None:
+    async def authorize_jobs(self, call: Call, find: FindJobs, run: RunOnThread = asyncio.to_thread) -> None:
         """Implements `require_queues`.
 
-        `find` runs on a thread, and only if the caller's grant is restricted to some queues.
+        `find` runs on the thread that `run` chooses, and only if the caller's grant is restricted to some queues.
         """
         grant = call.identity.grant
         if call.mode == ACCESS_MODE_OPEN or grant is None or grants.ANY in grant.queues:
@@ -405,7 +406,7 @@ class Guard:
 
         if required_roles.rule_of(call.method, call.request).runs:
             with self.recording_refusals(call):
-                await asyncio.to_thread(read)
+                await run(read)
 
     def record(self, call: Call, message: str) -> None:
         """Adds the call to the RefusalLog, unless `message` is empty or the call is there already."""

@@ -23,6 +23,7 @@ from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
+from raftsched.api.search.search_page import execution_progress, job_progress
 from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
@@ -170,6 +171,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             await asyncio.sleep(0)
         else:
             response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+            response.progress.CopyFrom(self._progress(action, position))
         for text in nsmallest(EXAMPLES, map(bytes.decode, matches), key=lambda text: (len(text), text)):
             response.matches.add(text=text, count=matches[text.encode()])
         self._previews.note(fingerprint, response, is_first=not place)
@@ -240,6 +242,18 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         with self._core.store.read() as view:
             return take(_counted(view, action, position), limit=max_cost, max_cost=max_cost)
 
+    def _progress(self, action: bulk_pb2.BulkAction, position: int) -> job_pb2.SearchProgress:
+        """Returns how far a preview has come. If it also scans for due jobs, that is its second half."""
+        store, parts = self._core.store, 2 if action.due_jobs.last_job_id else 1
+        if position > action.newest_id:
+            done = 1 + job_progress(store, action.due_jobs.last_job_id, position - action.newest_id, 0).fraction
+        elif action.kind in ON_EXECUTIONS:
+            with store.read() as view:
+                done = execution_progress(view, action.newest_id, position).fraction
+        else:
+            done = job_progress(store, action.newest_id, position, 0).fraction
+        return job_pb2.SearchProgress(fraction=min(done / parts, 1))
+
     def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction, fingerprint: bytes) -> None:
         """Sets `action.due_jobs`, unless the caller has set it.
 
@@ -292,8 +306,9 @@ async def _require_queues(context: RpcContext, action: bulk_pb2.BulkAction) -> N
             positions.append(page.next)
         return [rows.number_at(row, rows.EXECUTION_JOB) if is_on_executions else item for item, row in page.items]
 
+    run = on_search_thread if bulk_search.reads_payloads(action) else asyncio.to_thread
     while positions:
-        await require_queues(context, partial(jobs_from, positions.pop()))
+        await require_queues(context, partial(jobs_from, positions.pop()), run)
 
 
 def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Progress[int]]:

@@ -26,6 +26,7 @@ from raftsched.cli.search.filter_options import (
     execution_filter_options,
     job_filter_options,
 )
+from raftsched.cli.search.searching import ProgressLine
 from raftsched.client import BulkKind, BulkPreview, SyncClient
 from raftsched.model.failure_groups import earlier_group_of, minor_group
 from raftsched.model.handler_sets import SHELL_HANDLER
@@ -149,7 +150,8 @@ def _run_bulk_action(
     settings: dict[str, Any],
 ) -> None:
     verb, _, noun = WORDS[kind]
-    preview = client.preview_bulk_action(kind, all=mode.takes_all, **where)
+    with ProgressLine(connection) as line:
+        preview = client.preview_bulk_action(kind, all=mode.takes_all, on_progress=line.show, **where)
     change = f"{verb} {counted(preview.count, noun)}"
     # The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
     is_ambiguous = len(preview.matches) > 1 and bool(where.keys() & {"text", "payload_contains"})

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from raftsched.client.calls.part import ClientPart
+from raftsched.client.calls.search_calls import OnProgress
 from raftsched.client.messages.fields import build, member_name, require
 from raftsched.client.messages.filters import bulk_filter, execution_filter, job_filter
 from raftsched.client.transport import blocking
@@ -32,8 +33,14 @@ _PAYLOAD_SEARCH_S = 600.0
 class BulkCalls(ClientPart):
     """The bulk action methods of Client."""
 
-    async def preview_bulk_action(self, /, kind: BulkKind, *, all: bool = False, **where: Any) -> BulkPreview:
-        """Counts the items that `create_bulk_action` would affect now, with the same arguments. Changes nothing."""
+    async def preview_bulk_action(
+        self, /, kind: BulkKind, *, all: bool = False, on_progress: OnProgress | None = None, **where: Any
+    ) -> BulkPreview:
+        """Counts the items that `create_bulk_action` would affect now, with the same arguments. Changes nothing.
+
+        `on_progress` is called between two pages with the fraction of the search that is done. It must not call the
+        client.
+        """
         request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
         count, due_jobs, counts = 0, "", Counter[str]()
         examples: tuple[int, ...] = ()
@@ -45,6 +52,8 @@ class BulkCalls(ClientPart):
             counts.update({match.text: match.count for match in page.matches})
             if not page.next_page_token:
                 break
+            if on_progress is not None and page.HasField("progress"):
+                on_progress(page.progress.fraction)
             request.page_token = page.next_page_token
         shortest = sorted(counts, key=lambda text: (len(text), text))[:_EXAMPLES]
         matches = tuple(BulkMatch(text=text, count=counts[text]) for text in shortest)

@@ -3,6 +3,7 @@
 
 import { change } from "../api/change.js";
 import { asProblem, call } from "../api/client.js";
+import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
@@ -84,6 +85,7 @@ async function openBulkDialog(kind, selection, about) {
   const counted = { pending: true, readMs: 0 };
   /** @type {Map<string, number>} */
   const matches = new Map();
+  let searched = 0;
   const total = () => counted.data?.expected ?? 0;
   // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
   const needsCount = () => !!wanted?.text && matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
@@ -101,6 +103,9 @@ async function openBulkDialog(kind, selection, about) {
             effect,
           ),
     ),
+    counted.pending &&
+      searched > 0 &&
+      h("div.row.muted.searching", {}, meter("Searched", searched), `${Math.floor(searched * 100)} %`),
     matches.size > 0 && examples(matches, total(), noun),
     !counted.pending &&
       needsCount() &&
@@ -129,6 +134,7 @@ async function openBulkDialog(kind, selection, about) {
       counted.data = { expected: total() + page.count, newest_id: page.newest_id, due_jobs };
       // A node before 0.6.0 sends no matches.
       for (const { text, count } of page.matches ?? []) matches.set(text, (matches.get(text) ?? 0) + count);
+      searched = page.progress?.fraction ?? 0;
       cursor = page.next_cursor ?? "";
       counted.pending = !!cursor;
     }

@@ -18,6 +18,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.payload_text import Phrase
 from raftsched.raft.background import ThreadBackground
+from raftsched.state.queries import bulk_search
 from raftsched.state.queries.search import jobs
 from raftsched.state.queries.search.progress import take
 from raftsched.store import keys
@@ -238,3 +239,39 @@ async def test_all_searches_share_one_thread_that_other_calls_do_not_need(
     await asyncio.gather(*(search() for _ in range(8)))
     (thread,) = threads
     assert thread.name.startswith("payload-search")
+
+
+@pytest.mark.parametrize("kind", [BulkKind.DELETE_JOBS, BulkKind.CANCEL_EXECUTIONS])
+async def test_a_preview_reports_its_progress(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, kind: BulkKind
+) -> None:
+    # Six jobs have fired, and three are only due.
+    for number in range(9):
+        await client.create("shop.ship", payload="Schulz", delay=0)
+        if number == 5:
+            api.core.fire()
+    api.core.machine.commit()
+    for name in ("PREVIEW_SLICES", "SLICE_COST"):
+        monkeypatch.setattr(bulk_service, name, 1)
+    monkeypatch.setattr(bulk_search, "THREAD_COST", 1)
+    fractions: list[float] = []
+    assert (await client.preview_bulk_action(kind, text="schulz", on_progress=fractions.append)).count == 9
+    assert fractions == sorted(fractions)
+    assert 0 <= fractions[0] < 0.5 < fractions[-1] <= 1
+
+
+async def test_a_preview_stops_when_its_caller_has_gone(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    waits, has_stopped = asyncio.Event(), asyncio.Event()
+
+    async def on_busy_thread(_search: object) -> None:
+        waits.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            has_stopped.set()
+
+    monkeypatch.setattr(bulk_service, "on_search_thread", on_busy_thread)
+    preview = asyncio.create_task(client.preview_bulk_action(BulkKind.DELETE_JOBS, text="4711"))
+    await asyncio.wait_for(waits.wait(), DEADLINE_S)
+    preview.cancel()
+    await asyncio.wait_for(has_stopped.wait(), DEADLINE_S)
