@@ -294,3 +294,14 @@ async def test_an_old_node_refuses_a_search_in_payloads_and_lists_without_previe
     with pytest.raises(NodeTooOld, match=r"0\.6\.0"):
         await anext(client.list(arguments={"0": 4711}))
     assert job.id in [one.id async for one in client.list(payload_previews=True) if not one.payload_preview]
+
+
+@one_node
+def test_host_jobs_are_searched_for_on_a_node_of_0_5_0(cluster: MixedCluster) -> None:
+    cluster.start_all(FIFTH.python)
+    cluster.wait_level(FIFTH.level)
+    nodes = [cluster.addresses[1]]
+    command("job", "create", "digest", "--name=of a user", "--cron=@yearly", nodes=nodes)
+    command("job", "create", "h", "--name=db1/a", "--queue=db1", "--label=host=db1", "--cron=@yearly", nodes=nodes)
+    output = command("hosts", "--host-jobs", nodes=nodes).output
+    assert ("db1/a" in output, "of a user" in output, "all jobs were searched" in output) == (True, False, True)

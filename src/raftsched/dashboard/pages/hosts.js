@@ -42,7 +42,12 @@ export function hostsPage() {
   const pages = byName || labels.length || host ? Number.POSITIVE_INFINITY : UNFILTERED_PAGES;
   const jobs = read(
     "GET /api/jobs",
-    { ...where, host_jobs: byName || undefined, recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS, limit: API_PAGE_SIZE },
+    {
+      ...where,
+      host_jobs: byName || undefined,
+      recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS,
+      limit: API_PAGE_SIZE,
+    },
     { ...WHOLE_LIST, pages, waits: !isLevelKnown() },
   );
   const matching = jobs.data?.items.filter(
@@ -240,7 +245,8 @@ const searchOf = ({ name, queue, handler, labels }) =>
   name?.startsWith(`${queue}/`) && (handler === SHELL_HANDLER || labels[HOST_LABEL]) ? undefined : "all";
 
 /** @param {HostStatus} one */
-const hostLink = ({ host, job }) => link(host, "hosts", { host: job.queue, namespace: route().query.namespace, search: searchOf(job) });
+const hostLink = ({ host, job }) =>
+  link(host, "hosts", { host: job.queue, namespace: route().query.namespace, search: searchOf(job) });
 
 /** @param {HostStatus} one */
 const hostJobLink = ({ job }) => link(inNamespace(job.namespace, jobName(job)), `jobs/${job.job_id}`);
