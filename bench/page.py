@@ -401,6 +401,40 @@ def registry() -> str:
 
 
 @block
+def filters() -> str:
+    result = read("questions.json")
+    rows = [(f"`{name}`", f"{number(row['cpu_us_per_job'])} µs") for name, row in result["filters"]["rows"].items()]
+    return table("questions.json", [result], (f"`job list` among {result['jobs']:,} jobs", "Node CPU per job"), rows)
+
+
+def waited(row: Json) -> str:
+    return f"over {row['elapsed_s']:.0f} s" if row["stopped"] else f"{row['elapsed_s']:.1f} s"
+
+
+@block
+def slowest_commands() -> str:
+    result = read("questions.json")
+    unfiltered = {name: row for name, row in result["commands"].items() if row["unfiltered"]}
+    slowest = sorted(unfiltered.items(), key=lambda one: -one[1]["elapsed_s"])[:5]
+    rows = [(f"`{name}`", waited(row), f"{row['node_cpu_s']:.2f} s") for name, row in slowest]
+    head = (f"The slowest of {len(unfiltered)} unfiltered commands", "Elapsed time", "Node CPU")
+    return table("questions.json", [result], head, rows)
+
+
+@block
+def slowest_pages() -> str:
+    result = read("questions.json")
+    views = result["pages"]["rows"]
+    slowest = sorted(views.items(), key=lambda one: -one[1]["large"]["elapsed_s"])[:5]
+    rows = [
+        (f"`#{name}`", waited(row["large"]), *(f"{100 * row[size]['open_cores']:.2f} %" for size in ("large", "small")))
+        for name, row in slowest
+    ]
+    head = (f"The slowest of {len(views)} pages", "First screen", "Node CPU while open", "The same in a small cluster")
+    return table("questions.json", [result], head, rows)
+
+
+@block
 def year() -> str:
     result = read("year.json")
     months, drift = result["months"], result["drift_percent"]
