@@ -286,6 +286,7 @@ def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
     users = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if "tables.jobs" in path.read_text()}
     assert users == {
         "store/jobs/job_table.py",
+        "store/jobs/job_heads.py",
         "state/commands/sweep.py",
         "state/rules/metrics/stored_counts.py",
         "state/earlier/fire.py",

@@ -237,8 +237,11 @@ class View:
         tables: Tables,
         catch_up: Callable[[], None] = lambda: None,
         shared: dict[type, Any] | None = None,
+        lasting: dict[type, Any] | None = None,
     ) -> None:
         self.shared = {} if shared is None else shared
+        # Like `shared`, for the views of all commits. Each of these caches must notice when it is outdated.
+        self.lasting = self.shared if lasting is None else lasting
         # Its own reads return rows as they are stored, and verify no checksum.
         self.txn = txn
         self.tables = tables
@@ -395,6 +398,8 @@ class Store:
         self._is_placeholder = False
         # The id of the commit that was read last, with the caches that its views share, on all threads.
         self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
+        # The caches that the views of all commits share, until the file is replaced.
+        self._lasting: dict[type, Any] = {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
@@ -499,7 +504,7 @@ class Store:
                 commit, shared = self._shared_by_views
                 if commit != txn.id():
                     commit, shared = self._shared_by_views = txn.id(), {}
-                yield View(txn, self.tables, shared=shared)
+                yield View(txn, self.tables, shared=shared, lasting=self._lasting)
         except CORRUPTION_ERRORS as error:
             self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error
@@ -601,7 +606,7 @@ class Store:
             scan.close()
 
     def _open(self) -> None:
-        self._shared_by_views = -1, {}
+        self._shared_by_views, self._lasting = (-1, {}), {}
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
         self.readahead = Readahead(self.path / "data.mdb", self._env.info()["map_size"])

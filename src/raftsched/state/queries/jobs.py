@@ -30,7 +30,8 @@ from raftsched.v1 import job_pb2
 
 _CACHED_PROFILES = 1_024
 # The state of a one-off job that has fired, by the status of its last execution.
-STATE_OF_FIRED: dict[int, int] = dict.fromkeys(ExecutionState, job_pb2.JOB_STATE_ACTIVE) | {
+STATE_OF_FIRED: dict[int, int] = {
+    **dict.fromkeys(map(int, ExecutionState), job_pb2.JOB_STATE_ACTIVE),
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
     ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
     ExecutionState.CANCELLED: job_pb2.JOB_STATE_CANCELLED,

@@ -95,20 +95,21 @@ def references(reader: Reader, row: bytes) -> tuple[int, ...]:
 
 
 def settings_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[bytes]:
-    """Returns a value for each profile that only profiles with the same settings share. Raises StoreCorrupt."""
+    """Returns each profile's settings: their interned row, or else the whole row. Raises StoreCorrupt."""
     found = reads.get_many(reads.tables.profiles, profile_keys)
     if len(found) < len(profile_keys):
         raise StoreCorrupt(f"{len(profile_keys) - len(found)} profiles are missing")
-    return [row[_SETTINGS_ID] if len(row) == NARROW.size else row for _, row in found]
+    # Many narrow rows share their settings, which are read only once.
+    parts = [row[_SETTINGS_ID] if len(row) == NARROW.size else row for _, row in found]
+    ids = [part for part in dict.fromkeys(parts) if len(part) < NARROW.size]
+    interned = {one: interned_value(reads, keys.SETTINGS, keys.unpack_small_id(one)) for one in ids}
+    return [*map(interned.get, parts, parts)]
 
 
 def queues_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[int]:
     """Returns the id of each profile's queue. Raises StoreCorrupt if a profile is missing."""
-    settings = settings_of(reads, profile_keys)
-    # Many profiles share their settings, which are read only once.
-    samples = dict(zip(settings, profile_keys, strict=True))
-    queues = {one: SETTINGS.unpack_from(read(reads, key).settings_row)[1] for one, key in samples.items()}
-    return [queues[one] for one in settings]
+    # Both forms of settings begin with the ids of the namespace and the queue.
+    return [SETTINGS.unpack_from(settings)[1] for settings in settings_of(reads, profile_keys)]
 
 
 def interned_value(reader: Reader, kind: int, number: int) -> bytes:

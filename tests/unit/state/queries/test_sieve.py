@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -135,11 +135,15 @@ def test_the_scan_for_alert_rules_misses_no_covered_job(upgraded: Node) -> None:
     assert len(found) < job_table.count(view)
 
 
-def test_a_profile_that_takes_the_id_of_a_removed_one_is_judged_anew(node: Node) -> None:
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_profile_that_takes_the_id_of_a_removed_one_is_judged_anew(node: Node, is_committed: bool) -> None:
     def on_queue(queue: str) -> list[int]:
-        return page_of(jobs.by_id(node.machine.view(), JobFilter(queue=queue), 0))[0]
+        node.machine.commit()
+        with node.store.read() if is_committed else nullcontext(node.machine.view()) as view:
+            return page_of(jobs.by_id(view, JobFilter(queue=queue), 0))[0]
 
     (gone,) = node.create(queue="a")
+    node.create(queue="c")
     profile = node.job(gone).profile
     assert on_queue("b") == []
     node.do(command_pb2.CancelJob(job=gone))

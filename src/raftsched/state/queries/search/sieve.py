@@ -98,8 +98,8 @@ class JobSieve(JobMatcher):
         return positions
 
     def _may_have_status(self, executions: Records, statuses: Collection[int]) -> Mask:
-        ids, found = arrays.ints(executions), executions != 0
-        if len(ids := ids[found]):
+        found: Mask = executions != 0
+        if len(ids := arrays.ints(executions[found])):
             is_listed, cost = execution_index.are_listed(self._view, statuses, ids)
             if is_listed is None:
                 is_listed = np.isin(self._executions.statuses(ids), [*statuses])
