@@ -173,7 +173,7 @@ def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
     assert node.execution(node.job(second[-1]).last_execution).attempt == 1
 
 
-def test_a_skipped_lane_is_not_starved_while_every_pass_finds_jobs_of_other_lanes(node: Node) -> None:
+def test_a_skipped_lane_fires_although_every_pass_finds_jobs_of_other_lanes(node: Node) -> None:
     *_, last = node.create(10 * FULL, due_ms=START_MS - 1_000, tenants=["big"])
     node.create(due_ms=START_MS, tenants=["small"])
     node.fire(FULL)
