@@ -123,7 +123,8 @@ class JobSieve(JobMatcher):
         stored = job_table.get_stored(self._view, arrays.as_keys(ids))
         found = np.ones(len(ids), np.bool_)
         for packed in self._packed_labels:
-            found &= [one.find(packed) >= 0 for one in stored]
+            # Usually no job has a rare label, which one search shows.
+            found &= packed in b"".join(stored) and [one.find(packed) >= 0 for one in stored]
         if part := self._name_part.encode():
             # Folding may turn other letters into ASCII, so only whole rows can decide about those.
             has_part = [one.lower().find(part) >= 0 or not one[_TAIL_AT:].isascii() for one in stored]
