@@ -144,15 +144,11 @@ class FireLoop:
         return None
 
     def _may_fire_ahead(self) -> bool:
-        """The two kinds of Fire take turns while a lane that the scan skips is short of ready executions.
+        """The two kinds of Fire take turns while workers could use more executions.
 
-        On a busy node, every pass finds new rows of other lanes, which would otherwise starve that lane.
+        On a busy node, every pass finds new rows. Those that the scan skips, or has passed, would otherwise never fire.
         """
-        if not self._served_queues():
-            return False
-        return (
-            not self._has_fired_ahead or self._ahead.backlogged_lanes_have(READY_ENOUGH) or not self._backlog_is_low()
-        )
+        return bool(self._served_queues()) and not (self._has_fired_ahead and self._backlog_is_low())
 
     def _fire_ahead(self, picked: list[bytes]) -> None:
         def on_result(result: Result) -> None:

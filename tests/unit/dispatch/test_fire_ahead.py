@@ -190,6 +190,22 @@ def test_a_skipped_lane_fires_although_every_pass_finds_jobs_of_other_lanes(node
     assert node.job(last).last_execution
 
 
+def test_a_backdated_job_fires_beside_a_blocked_backlog_although_every_pass_finds_newer_jobs(node: Node) -> None:
+    limit_tenant(node, "a")
+    node.create(3 * FULL, due_ms=START_MS, tenant="a")
+    node.create(due_ms=START_MS, tenant="small")
+    node.fire(2 * FULL)
+    looped, backdated = LoopedMachine(node), 0
+    for iteration in range(20):
+        node.create(due_ms=looped.clock.wall, tenant="small")
+        if iteration == 1:
+            (backdated,) = node.create(due_ms=START_MS - 2 * LOOK_BACK_MS, tenant="b")
+        looped.advance(int(2_000 * PASS_EVERY_S))
+        looped.loop.poll()
+    assert looped.ahead()
+    assert node.job(backdated).last_execution
+
+
 def test_every_overdue_row_fires_eventually(node: Node) -> None:
     fires_before_another_tenant(node, 1_000)
     looped = LoopedMachine(node)
@@ -302,8 +318,7 @@ def test_rows_that_one_command_does_not_fire_are_proposed_again(node: Node, monk
     looped = LoopedMachine(node)
     looped.advance(1_000)
     looped.steps_until_fired(jobs[-1])
-    assert [fired.count for fired in looped.results[-4:]] == [1] * 4
-    assert looped.ahead() == 4
+    assert [fired.count for fire, fired in zip(looped.commands, looped.results, strict=True) if fire.ahead] == [1] * 4
 
 
 def test_without_workers_nothing_is_fired_ahead(node: Node) -> None:
