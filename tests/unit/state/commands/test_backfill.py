@@ -20,7 +20,7 @@ from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged
 from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.retention.removal import remove_executions
-from raftsched.store import keys
+from raftsched.store import arrays, keys
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 from tests.unit.state.support.backfills import SECOND_MS, create, earlier
@@ -146,7 +146,7 @@ def test_ticks_whose_history_has_expired_are_not_run(node: Node) -> None:
         node.ack(leased.token, leased.executions)
     context = node.machine._context
     first = keys.pack_id(1)
-    remove_executions(context, [first], context.executions.get_all([first]))
+    remove_executions(context, context.executions.read(arrays.unpack(first)))
     node.do(create(node, job, minutely(6)))
     assert run(node) == []
     assert counts(node) == (DONE, 6, 0, 6)
@@ -167,7 +167,7 @@ def test_a_tick_that_ran_early_is_not_run_again_even_after_an_earlier_trigger(no
     assert early.fired_ms < trigger.fired_ms < early.scheduled_for_ms == tick_ms
     if not is_kept:
         gone = keys.pack_id(trigger.previous)
-        remove_executions(node.machine._context, [gone], node.machine._context.executions.get_all([gone]))
+        remove_executions(node.machine._context, node.machine._context.executions.read(arrays.unpack(gone)))
     node.machine.commit()
     with node.store.read() as view:
         record = get_job(view, job)
