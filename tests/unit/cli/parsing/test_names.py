@@ -22,8 +22,8 @@ YEARLY = ("job", "create", "named", "--queue", "named", "--every", "365d")
 def test_every_parameter_for_a_job_or_a_workflow_takes_a_name() -> None:
     for path, command in COMMANDS.items():
         for one in command.params:
-            is_count = one.name == "max_jobs_per_process"
-            if re.search("job|workflow|depends", f"{one.name} {one.metavar}".lower()) and not is_count:
+            names_nothing = one.name in ("max_jobs_per_process", "host_jobs")
+            if re.search("job|workflow|depends", f"{one.name} {one.metavar}".lower()) and not names_nothing:
                 assert isinstance(one.type, IdOrName), (path, one.name)
                 assert "namespace" in [other.name for other in command.params], path
 

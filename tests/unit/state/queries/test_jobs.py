@@ -171,8 +171,8 @@ def test_the_last_full_page_says_that_it_is_the_last(state: Rows) -> None:
     for _ in range(10):
         state.add_job(profile)
     with state.store.read() as view:
-        assert page_of(by_id(view, JobFilter(), 0), 10, 10)[1] is None
-        assert page_of(by_id(view, JobFilter(), 0), 9, 10)[1] == 9
+        assert page_of(by_id(view, JobFilter(), 0), 10)[1] is None
+        assert page_of(by_id(view, JobFilter(), 0), 9)[1] == 9
 
 
 def test_jobs_that_stay_are_listed_once_while_others_come_and_go(state: Rows) -> None:
