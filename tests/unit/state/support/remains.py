@@ -53,7 +53,9 @@ MAY_REMAIN = {
         "queue_history handler_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
     ),
     "a revoked token must never work again": "meta:revoked_token",
-    "caches of a bounded size": "GroupWriter._cached IdCache.* ObjectCache.* Queues.latest_count Store.*shared*",
+    "caches of a bounded size": (
+        "GroupWriter._cached IdCache.* ObjectCache.* Queues.latest_count Store.*shared* Store._lasting _Verdicts.*"
+    ),
     "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
     "one flag for Fire and one for Lease": "Prefetcher._cold",
     "one flag for each of a few constant prefixes": "Store.known_prefixes",
