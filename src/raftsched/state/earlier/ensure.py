@@ -13,10 +13,10 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.replacement import retirement
-from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import id_columns, rows
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs import names as job_names
 from raftsched.v1.execution_pb2 import SKIP_REASON_UPDATED
 
 
@@ -43,7 +43,8 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
         if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):
             continue
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            removal.free_name(context, packed_job, job_row)
+            namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+            job_names.free(context.writer, namespace, rows.job_name(job_row), packed_job)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
             fired_row = schedule_end.fire_due_ticks(context, packed_job, job_row)
             processed_ms = max(

@@ -62,8 +62,5 @@ class FeedOfLevel1(FeedOfLevel3):
     def job(self, event_type: int, packed_job: bytes, job_row: bytes, skip_reason: int = 0) -> None:
         pass
 
-    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
-        pass
-
-    def jobs_with(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
+    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
         pass

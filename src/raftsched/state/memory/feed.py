@@ -135,12 +135,7 @@ class Feed:
         source = self._catalog.profile(job_row[rows.JOB_PROFILE]).source
         self._change(event_type, source, skip_reason).packed_jobs.append(packed_job)
 
-    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
-        profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
-        self.jobs_with(event_type, packed_jobs, self._catalog.columns(profile_ids).settings())
-
-    def jobs_with(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
-        """Like `jobs`, given the settings of each job."""
+    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], settings: Iterable[Profile]) -> None:
         groups: defaultdict[Source, list[bytes]] = defaultdict(list)
         for profile, packed_job in zip(settings, packed_jobs, strict=True):
             groups[profile.source].append(packed_job)

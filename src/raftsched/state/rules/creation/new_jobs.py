@@ -77,7 +77,7 @@ def write_jobs(
     writer, tables = context.writer, context.tables
     packed_jobs = id_columns.pack_id_range(first, len(job_rows))
     context.job_writer.append(writer, packed_jobs, job_rows)
-    context.feed.jobs_with(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, settings)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, settings)
     context.due.put_new(*due_first)
     if schedules:
         context.due.put_jobs(*due_tick, rows.DUE_TICK)

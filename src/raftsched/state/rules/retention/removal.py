@@ -94,7 +94,7 @@ def remove_closed_jobs(
     job_rows = [*map(jobs.__getitem__, packed_jobs)]
     profiles = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
     settings = context.catalog.columns(profiles).settings()
-    context.feed.jobs_with(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, settings)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, settings)
     with context.writer.prefetching("payloads", arrays.unpack(b"".join(packed_jobs))):
         _remove_prefixed(context, context.tables.payloads, packed_jobs)
     outdating.forget(context, packed_jobs)
@@ -144,11 +144,6 @@ def forget_cancelling(context: ApplyContext, packed_job: bytes) -> None:
     if packed_job in context.cancelling:
         context.writer.delete(context.tables.meta, meta_keys.META_CANCELLING + packed_job)
         context.cancelling.discard(packed_job)
-
-
-def free_name(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    job_names.free(context.writer, namespace, rows.job_name(job_row), packed_job)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
