@@ -3297,9 +3297,10 @@ type ListJobsRequest struct {
 	// Sets Job.payload_preview. Since 0.5.0.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	// Lists only the jobs of hosts, and finds them by their names instead of scanning all jobs. Such a job runs a command
-	// or has the label `host`, and its name begins with a queue's name and a slash, as in "db1/backup". A crontab line
-	// that still has its name from release 0.5.0 counts too. The list has the newest job of each name, sorted by
-	// namespace and name, so `order` must be unset. Its pages have no `progress`. Since 1.0.0.
+	// or has the label `host`, and its name begins with its queue's name and a slash, as in "db1/backup". A crontab line
+	// that still has its name from a release up to 0.5.0 counts too. The list has the newest job of each name. It is
+	// sorted by namespace and name, except that names from 0.1.0 come last, so `order` must be unset. Its pages have no
+	// `progress`. Since 1.0.0.
 	HostJobs      bool `protobuf:"varint,31,opt,name=host_jobs,json=hostJobs,proto3" json:"host_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -15,7 +15,14 @@ DECLARED_AS_LABEL = "declared-as"
 HOST_LABEL = "host"
 # The label of a job that was imported from a crontab's line.
 CRONTAB_SOURCE_LABEL = "crontab.source"
+# Releases up to 0.5.0 gave this prefix to the name of every crontab line.
+EARLIER_LINE_PREFIX = "crontab:"
 DIGEST_BYTES = 16
+
+
+def is_job_of_host(name: str, queue: str, handler: str, labels: Collection[str]) -> bool:
+    """Whether the job is of the kind that a crontab import or a declaration with `hosts` makes."""
+    return name.startswith((f"{queue}/", EARLIER_LINE_PREFIX)) and (handler == SHELL_HANDLER or HOST_LABEL in labels)
 
 
 class HandlerSet:

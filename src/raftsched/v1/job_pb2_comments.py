@@ -185,7 +185,7 @@ COMMENTS = {
     'raftsched.v1.ListJobsRequest.page_size': '1–1,000; 100 when 0.',
     'raftsched.v1.ListJobsRequest.recent_runs': 'The maximum length of Job.recent_runs, up to 20.',
     'raftsched.v1.ListJobsRequest.payload_previews': 'Sets Job.payload_preview. Since 0.5.0.',
-    'raftsched.v1.ListJobsRequest.host_jobs': 'Lists only the jobs of hosts, and finds them by their names instead of scanning all jobs. Such a job runs a command or has the label `host`, and its name begins with a queue\'s name and a slash, as in "db1/backup". A crontab line that still has its name from release 0.5.0 counts too. The list has the newest job of each name, sorted by namespace and name, so `order` must be unset. Its pages have no `progress`. Since 1.0.0.',
+    'raftsched.v1.ListJobsRequest.host_jobs': 'Lists only the jobs of hosts, and finds them by their names instead of scanning all jobs. Such a job runs a command or has the label `host`, and its name begins with its queue\'s name and a slash, as in "db1/backup". A crontab line that still has its name from a release up to 0.5.0 counts too. The list has the newest job of each name. It is sorted by namespace and name, except that names from 0.1.0 come last, so `order` must be unset. Its pages have no `progress`. Since 1.0.0.',
     'raftsched.v1.JobOrder': 'The order of a list of jobs.',
     'raftsched.v1.JobOrder.JOB_ORDER_UNSPECIFIED': 'Means OLDEST.',
     'raftsched.v1.JobOrder.JOB_ORDER_NEXT_RUN': 'By the time at which jobs are due, jitter included. Jobs without a next run follow, oldest first. A job that fires or is changed between two pages moves in this order, so it may be listed twice or not at all.',

@@ -9,7 +9,7 @@ from functools import partial
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.hosts.labels import DECLARED_AS_LABEL, HOST_LABEL
+from raftsched.cli.hosts.labels import DECLARED_AS_LABEL
 from raftsched.cli.hosts.statuses import RECENT_RUNS, HostStatus, host_statuses
 from raftsched.cli.parsing.input_warnings import print_warnings, warn
 from raftsched.cli.parsing.names import QUEUE, namespace_option
@@ -20,7 +20,7 @@ from raftsched.cli.printing.output import print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.searching import ProgressLine
 from raftsched.client import AlertKind, Host, Job, NodeTooOld, SyncClient
-from raftsched.model.handler_sets import SHELL_HANDLER
+from raftsched.model.handler_sets import is_job_of_host
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _DETAIL_LENGTH = 400
@@ -104,7 +104,7 @@ def _jobs_of_hosts(search: Callable[..., Iterator[Job]], progress: ProgressLine)
     except NodeTooOld:
         warn("all jobs were searched, because finding those of hosts by name needs raftsched 1.0.0 on the nodes")
         found = search(on_progress=progress.show)
-        return [job for job in found if job.handler == SHELL_HANDLER or HOST_LABEL in job.labels]
+        return [job for job in found if is_job_of_host(job.name or "", job.queue, job.handler, job.labels)]
 
 
 def _advising(connection: Connection, progress: ProgressLine) -> Callable[[float], None]:

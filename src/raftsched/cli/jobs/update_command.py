@@ -15,6 +15,7 @@ from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, given_settings
 from raftsched.cli.jobs.spec import KEY_OPTIONS, checked_first, job_spec, read_payload
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.names import JOB, chosen_job
 from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY, Keyword, parse_zone
@@ -22,6 +23,7 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.messages.updates import ROUNDS
+from raftsched.model.handler_sets import is_job_of_host
 
 # These parameters of `job create` are not copied: they cannot be changed, or `update` defines them itself.
 _NOT_SHARED = (
@@ -125,6 +127,11 @@ def update(
         before, after = _update(client, job_id, etag, changes)
     if "payload" in changes or handler is not None:
         warn_about_payload(after.handler, changes.get("payload", before.payload) or b"")
+    if _is_of_host(before) and not _is_of_host(after):
+        warn(
+            "`hosts --host-jobs` and the Hosts page no longer list this job; they list one that runs a command or has "
+            f"the label `host`, and whose name begins with {after.queue}/"
+        )
     if connection.as_json:
         print_json(after)
         return
@@ -136,6 +143,10 @@ def update(
     for name, value in job_facts(after):
         if name not in _NO_SETTINGS and value != old.get(name):
             click.echo(f"  {name}: {_shown(old.get(name))} -> {_shown(value)}")
+
+
+def _is_of_host(job: Job) -> bool:
+    return is_job_of_host(job.name or "", job.queue, job.handler, job.labels)
 
 
 def _shown(value: Any) -> str:

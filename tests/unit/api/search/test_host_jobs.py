@@ -1,7 +1,10 @@
 """ListJobs with `host_jobs` finds every job of a host, at a cost that does not depend on other jobs."""
 
 from collections.abc import AsyncIterator
+from contextlib import closing
+from functools import partial
 from itertools import product
+from pathlib import Path
 
 import pytest
 
@@ -9,10 +12,13 @@ from raftsched.api.jobs.listing import JobListing
 from raftsched.api.search import search_page
 from raftsched.api.search.paging import Listing, encode_text_token, encode_token
 from raftsched.client import Client, InvalidField, JobOrder, JobSpec, JobState
-from raftsched.model import errors
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import errors, levels
 from raftsched.state.queries.search import host_jobs
 from raftsched.v1.job_pb2 import JobFilter, ListJobsRequest
 from tests.unit.api.support import Api
+from tests.unit.state.support.machines import Node
+from tests.unit.state.support.searches import all_pages
 
 # As prefixes of names, these queues sort in another order than on their own.
 QUEUES = ("db", "db-1", "db.1", "db1", "z" * 63)
@@ -43,6 +49,7 @@ async def test_the_jobs_of_hosts_are_found_among_similar_names(
         wanted.append(spec(f"{queue}/declared", queue, "report", namespace, host=queue))
         others += [spec(queue + end, queue, namespace=namespace) for end in ("", " a", "-", "-x/a", ".x", "0", "@a/b")]
         others.append(spec(f"{queue}/send@user", queue, "report", namespace))
+        others.append(spec(f"{queue}/moved", "elsewhere", namespace=namespace, host=queue))
     await client.create_many([*others, *wanted, spec("/"), spec("é")])
     await client.pause("db/a")
     api.core.machine.commit()
@@ -74,6 +81,21 @@ async def test_other_jobs_add_no_cost(api: Api, client: Client, monkeypatch: pyt
         assert sum(one.found is not None for one in reports) == len(QUEUES)
         costs.append(sum(one.cost for one in reports))
     assert costs[0] == costs[1]
+
+
+@pytest.mark.parametrize("limit", [1, 10])
+def test_names_from_level_1_are_found_after_the_others(tmp_path: Path, limit: int) -> None:
+    node, shell = Node(tmp_path / "state", level=levels.LEVEL_1), {"handler": "shell.run", "queue": "db"}
+    with closing(node.machine):
+        old = node.create(2, names=["crontab:/etc/crontab:0123456789abcdef", "db/backup"], **shell)
+        node.create(2, names=["backup", "web/backup"], **shell)
+        for level in range(levels.LEVEL_2, levels.HIGHEST + 1):
+            node.do(command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level]))
+        new = node.create(names=["db/vacuum"], **shell)
+        node.machine.commit()
+        with node.store.read() as view:
+            found = all_pages(partial(host_jobs.by_name, view, JobFilter()), b"", limit)
+    assert (found[:1], sorted(found[1:])) == (new, old)
 
 
 async def test_an_order_is_refused(client: Client) -> None:

@@ -123,3 +123,11 @@ def test_host_jobs_leaves_out_other_recurring_jobs_and_a_long_search_recommends_
         result = cli.run(*options, *command)
         assert (result.exit_code, result.stderr.count(advice)) == (1, 1)
     assert advice not in cli.run(*command, "--host-jobs").stderr
+
+
+def test_a_job_that_is_moved_without_its_name_gets_a_warning(cli: CommandLine) -> None:
+    fleet, update = Fleet(cli, "hosts-moved"), ("job", "update", "--namespace", "hosts-moved")
+    fleet.apply("web1", "web2")
+    assert "whose name begins with web3/" in cli.run(*update, "web1/backup", "--queue", "web3").stderr
+    assert cli.run(*update, "web2/backup", "--queue", "web4", "--name", "web4/backup").stderr == ""
+    assert [one["job_name"] for one in fleet.lines("--host-jobs")] == ["web4/backup"]

@@ -1,13 +1,16 @@
 """Scans the jobs of hosts in the order of their names, and seeks past the names of other jobs.
 
-The job of a host runs a command or has the label `host`, and its name begins with a queue's name and a slash. Both the
+The job of a host runs a command or has the label `host`, and is named after its own queue, as in "db1/backup". Both the
 index of names and the interned queues are sorted, so the scan leapfrogs between them. It takes a few seeks for each
-queue or for each name of a namespace, whichever are fewer, and reads a job only if its name has such a beginning.
+queue or for each name of a namespace, whichever are fewer, and reads a job only if its name begins with some queue's.
+
+Names from level 1 are keyed by their hash (store/jobs/names.py), so their jobs are all read, and come last.
 """
 
 from collections.abc import Iterator
+from itertools import chain
 
-from raftsched.model.handler_sets import HOST_LABEL, SHELL_HANDLER
+from raftsched.model.handler_sets import EARLIER_LINE_PREFIX, is_job_of_host
 from raftsched.model.limits import QUEUE_MAX_LENGTH
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, JobMatcher
@@ -17,30 +20,46 @@ from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
-# Releases up to 0.5.0 gave this prefix to the name of every crontab line.
-_EARLIER_LINE = b"crontab:"
+_EARLIER_LINE = EARLIER_LINE_PREFIX.encode()
 _QUEUE = keys.interned(keys.QUEUE, "")
 # This sorts after every name of a namespace, because UTF-8 has no such byte.
 _END = b"\xff"
+# A position, the job to read there if there is one, and the next position.
+_Stop = tuple[bytes, bytes | None, bytes]
 
 
 def by_name(view: View, wanted: job_pb2.JobFilter, start: bytes) -> Iterator[Progress[bytes]]:
-    """Scans the matching jobs of hosts. A position is the lowest key of `sorted_names` that is still to be read."""
-    matcher, cursor = JobMatcher(view, wanted), view.cursor(view.tables.sorted_names)
-    scope = wanted.namespace.encode() + b"\0" if wanted.namespace else b""
+    """Scans the matching jobs of hosts.
+
+    A position is the lowest key that is still to be read: one of `sorted_names`, or _END followed by one of `names`.
+    """
+    matcher = JobMatcher(view, wanted)
+    for position, packed_job, following in chain(_sorted(view, wanted.namespace, start), _hashed(view, start)):
+        matcher.cost += DECODE_COST
+        if packed_job and (job_row := job_table.get(view, packed_job)):
+            matcher.cost += LOOKUP_COST
+            if matcher.matches(packed_job, job_row) and _is_of_host(view, job_row):
+                yield Progress(position, matcher.take_cost(), (keys.unpack_id(packed_job), job_row))
+        if matcher.cost >= PROGRESS_COST:
+            yield Progress(following, matcher.take_cost())
+
+
+def _sorted(view: View, namespace: str, start: bytes) -> Iterator[_Stop]:
+    cursor, scope = view.cursor(view.tables.sorted_names), namespace.encode() + b"\0" if namespace else b""
     position = max(start, scope, b"\0")
     while cursor.set_range(position) and (key := cursor.key()).startswith(scope):
-        matcher.cost += DECODE_COST
-        namespace, _, name = key.partition(b"\0")
+        own, _, name = key.partition(b"\0")
         if _is_named_after_host(view, name):
-            position, job_row = key + b"\0", job_table.get(view, packed_job := cursor.value())
-            matcher.cost += LOOKUP_COST
-            if job_row is not None and matcher.matches(packed_job, job_row) and _is_of_host(view, job_row):
-                yield Progress(key, matcher.take_cost(), (keys.unpack_id(packed_job), job_row))
+            yield key, cursor.value(), (position := key + b"\0")
         else:
-            position = namespace + b"\0" + _next_candidate(view, name)
-        if matcher.cost >= PROGRESS_COST:
-            yield Progress(position, matcher.take_cost())
+            yield key, None, (position := own + b"\0" + _next_candidate(view, name))
+
+
+def _hashed(view: View, start: bytes) -> Iterator[_Stop]:
+    cursor = view.cursor(view.tables.names)
+    if cursor.set_range(max(start, _END).removeprefix(_END) or b"\0"):
+        for key, packed_job in cursor.iternext():
+            yield _END + key, packed_job, _END + key + b"\0"
 
 
 def _is_named_after_host(view: View, name: bytes) -> bool:
@@ -66,5 +85,5 @@ def _is_queue(view: View, name: bytes) -> bool:
 
 
 def _is_of_host(view: View, job_row: bytes) -> bool:
-    handler = get_profile(view, job_row[rows.JOB_PROFILE]).handler
-    return handler == SHELL_HANDLER or HOST_LABEL in rows.JobRow.unpack(job_row).labels
+    profile, labels = get_profile(view, job_row[rows.JOB_PROFILE]), rows.JobRow.unpack(job_row).labels
+    return is_job_of_host(rows.job_name(job_row), profile.queue, profile.handler, labels)
