@@ -53,7 +53,6 @@ SMALL_BACKLOGS = (
     (fire_loop, "READY_ENOUGH", READY_ENOUGH),
     (fire_loop, "READY_ENOUGH_SHARED", 4 * READY_ENOUGH),
     (fire_loop, "FIRE_LIMIT", 1),
-    (fire_loop, "BURST_FIRE_LIMIT", 1),
     (fire_loop, "BURST_FIRE_LIMIT", 2),
     (fire_loop, "BEHIND_MS", 0),
     (lanes, "FULL", 3 * READY_ENOUGH),

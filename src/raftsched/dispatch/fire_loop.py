@@ -58,7 +58,8 @@ def let_create_fire(command: command_pb2.Command) -> None:
 class FireLoop:
     """Proposes Fire for this node's shards. `served_queues` returns the queues that have a live worker anywhere.
 
-    It is used only on the core thread. Invariant: at most one Fire is in flight.
+    It is used only on the core thread. Invariant: at most one ordinary Fire and one Fire ahead are in flight, and
+    one call of `poll` has proposed both.
     """
 
     def __init__(
@@ -77,9 +78,8 @@ class FireLoop:
         self._submit = submit
         self._clock = clock
         self._served_queues = served_queues
-        self._in_flight = False
-        # Whether the latest Fire had rows that FireAhead picked.
-        self._has_fired_ahead = False
+        # The number of Fires in flight.
+        self._in_flight = 0
         # Whether the next Fire may use BURST_FIRE_LIMIT.
         self._is_in_burst = False
         # The monotonic time before which no ordinary Fire is proposed.
@@ -102,7 +102,7 @@ class FireLoop:
         self._ahead = FireAhead(machine=machine, clock=clock)
 
     def poll(self) -> float | None:
-        """Proposes a Fire if one is due.
+        """Proposes the Fires that are due.
 
         Returns the seconds until the next call, or None to wait for an applied entry.
         """
@@ -114,12 +114,12 @@ class FireLoop:
         if due_ms is None or now_ms - due_ms < BEHIND_MS:
             if self._ahead.is_active:
                 self._ahead.reset()
-        elif (self._ahead.is_active or self._machine.has_full_lane) and self._may_fire_ahead():
-            picked = self._ahead.scan(self._shards, now_ms, fire_runs=self._backlog_is_low())
-            if picked:
+        elif (self._ahead.is_active or self._machine.has_full_lane) and self._served_queues():
+            # The ordinary Fire follows in the same round. On a busy node every pass picks new rows, so a Fire that had
+            # to wait for an empty pass would never reach the rows that the scan skips.
+            if picked := self._ahead.scan(self._shards, now_ms, fire_runs=self._backlog_is_low()):
                 self._fire_ahead(picked)
-                return None
-            if self._ahead.is_scanning and self._ahead.backlogged_lanes_have(READY_ENOUGH):
+            elif self._ahead.is_scanning and self._ahead.backlogged_lanes_have(READY_ENOUGH):
                 return 0.0
         if due_ms is None:
             return None
@@ -136,35 +136,28 @@ class FireLoop:
                 return (self._wake_ms - now_ms) / 1000
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
-        self._in_flight, self._has_fired_ahead = True, False
+        self._in_flight += 1
         most = BURST_FIRE_LIMIT if self._is_in_burst else FIRE_LIMIT
         limit = self._pacing.fires.fitting(self._pacing.batch_s(now_s), most)
         fire = command_pb2.Fire(shards=self._shards, limit=limit)
         self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, partial(self._on_result, limit))
         return None
 
-    def _may_fire_ahead(self) -> bool:
-        """The two kinds of Fire take turns while workers could use more executions.
-
-        On a busy node, every pass finds new rows. Those that the scan skips, or has passed, would otherwise never fire.
-        """
-        return bool(self._served_queues()) and not (self._has_fired_ahead and self._backlog_is_low())
-
     def _fire_ahead(self, picked: list[bytes]) -> None:
         def on_result(result: Result) -> None:
-            self._in_flight = False
+            self._in_flight -= 1
             self._read_at_index = -1
             if isinstance(result, Fired):
                 self._ahead.fired(picked, result.count)
             else:
                 self._ahead.reset()
 
-        self._in_flight = self._has_fired_ahead = True
+        self._in_flight += 1
         fire = command_pb2.Fire(ahead=b"".join(picked))
         self._submit(command_pb2.Command(fire=fire), len(picked), on_result)
 
     def _on_result(self, limit: int, result: Result) -> None:
-        self._in_flight = False
+        self._in_flight -= 1
         self._read_at_index = -1
         self._retry_wait_ms = range(0)
         self._pacing.fires.note(result.count if isinstance(result, Fired) else 0, self._pacing.entry_s)

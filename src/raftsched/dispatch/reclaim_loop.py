@@ -37,8 +37,8 @@ LEAST_WAIT_S = 0.005
 # Slices also speed up when they are this far behind. A shorter lag is tolerated: a burst of executions adds a *check*,
 # an item in the expiry index, for each job with `max_executions`, and those checks should not compete with the burst.
 MOST_LAG_MS = 30_000
-# While slices are full of executions, they examine this many for each one that fires, in up to so many slices at once.
-# Slices that mostly count for `max_executions` take far longer, so they go one at a time.
+# After slices that were full of executions, the next ones examine this many for each one that fires, in up to so many
+# slices at once. Slices that mostly count for `max_executions` take far longer, so only a single one follows them.
 EXAMINED_PER_FIRED, MOST_SLICES = 2, 16
 YIELD_MS = 300_000
 # Removals are logged at most this often.

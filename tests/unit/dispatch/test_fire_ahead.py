@@ -19,9 +19,9 @@ from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, LimitStored, Rejected
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
-from raftsched.v1 import limit_pb2
+from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.dispatch.support import ManualClock
-from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, START_MS, Node, create_command
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, QUEUE, START_MS, Node, create_command
 
 FULL = 100
 FIRE_LIMIT = 50
@@ -125,8 +125,8 @@ def fires_before_another_tenant(node: Node, backlog: int) -> tuple[int, int]:
 @pytest.mark.parametrize("backlog", [1_000, 4_000])
 def test_another_tenants_job_waits_equally_long_behind_a_backlog_of_any_size(node: Node, backlog: int) -> None:
     fires, steps = fires_before_another_tenant(node, backlog)
-    # The ordinary Fires until the lane is full, plus the one that names the job.
-    assert fires == FULL // FIRE_LIMIT + 1
+    # The ordinary Fires until the lane is full, plus the two Fires of the round that names the job.
+    assert fires == FULL // FIRE_LIMIT + 2
     assert steps <= fires + backlog // (SLICE_ROWS - 100) + 1
 
 
@@ -171,6 +171,40 @@ def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
         node.lease(session, 20)
         looped.advance(200)
     assert node.execution(node.job(second[-1]).last_execution).attempt == 1
+
+
+def behind_an_idle_ordinary_fire(node: Node, monkeypatch: pytest.MonkeyPatch) -> LoopedMachine:
+    """Returns a loop that has scanned a backlog from a minute ago, of which the workers have enough."""
+    monkeypatch.setattr(fire_loop, "READY_ENOUGH_SHARED", 2 * FULL)
+    node.create(10 * FULL, due_ms=START_MS - MINUTE_MS, tenant="big")
+    looped = LoopedMachine(node)
+    node.fire(2 * FULL)
+    run_passes(looped, 5)
+    return looped
+
+
+def run_passes(looped: LoopedMachine, count: int) -> None:
+    for _ in range(count):
+        looped.advance(int(2_000 * PASS_EVERY_S))
+        while looped.loop.poll() == 0:
+            pass
+
+
+def test_a_backdated_job_fires_while_the_ordinary_fire_is_idle(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    looped = behind_an_idle_ordinary_fire(node, monkeypatch)
+    (job,) = node.create(due_ms=START_MS - 10 * LOOK_BACK_MS, tenant="small")
+    run_passes(looped, 2)
+    assert node.job(job).last_execution
+    assert looped.ahead() == len(looped.commands)
+
+
+def test_a_job_catches_up_between_two_restarts_of_the_scan(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fire_ahead, "REST_PER_ROW_S", 1)
+    policies: dict[str, Any] = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW}
+    (job,) = node.create(due_ms=START_MS - 50_000, every_ms=10_000, tenant="small", **policies)
+    looped = behind_an_idle_ordinary_fire(node, monkeypatch)
+    run_passes(looped, 6)
+    assert len(node.executions_of(job)) == 6
 
 
 def test_a_skipped_lane_fires_although_every_pass_finds_jobs_of_other_lanes(node: Node) -> None:
