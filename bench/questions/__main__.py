@@ -37,7 +37,7 @@ def parser() -> argparse.ArgumentParser:
     add("--scan-s", type=float, default=2, help="the time for a filter's warm-up, and for its measurement (2)")
     add("--open-s", type=float, default=10, help="how long a page stays open; a quiet one refreshes every 10 s (10)")
     add("--limit-s", type=float, default=10, help="the longest wait for a command or a page (10)")
-    add("--settle-s", type=float, default=30, help="the longest wait for a new node to become idle (30)")
+    add("--settle-s", type=float, default=180, help="the longest wait for a new node to become idle (180)")
     add("--out", type=Path, default=OUT / "questions.json", help="the result file")
     return parser
 

@@ -13,7 +13,7 @@ from tests.cluster.harness import Cluster, Machine
 
 # The node starts this long after the jobs have run.
 _LATER_S = 600
-_QUIET_CORES = 0.03
+_QUIET_CORES = 0.01
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,8 +53,13 @@ def every_name(reads: Reads) -> Iterator[tuple[str, bytes]]:
     return ((_name_at(reads, key, job), job) for key, job in reads.cursor(reads.tables.sorted_names))
 
 
+def is_truncated(key: bytes) -> bool:
+    """Whether this key of `sorted_names` has only the beginning of its name."""
+    return len(key) > _TEXT_BYTES
+
+
 def _name_at(reads: Reads, key: bytes, packed_job: bytes) -> str:
-    if len(key) > _TEXT_BYTES:
+    if is_truncated(key):
         return rows.job_name(job_table.get_definition(reads, packed_job) or b"")
     return key.decode().partition("\0")[2]
 

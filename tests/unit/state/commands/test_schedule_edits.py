@@ -132,6 +132,20 @@ def test_the_rise_to_level_8_moves_the_stranded_runs(earlier: Node, monkeypatch:
     assert ready(earlier) == {"new": 5}
 
 
+def test_the_rise_to_level_8_passes_quickly_over_other_names(earlier: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rerouting, "SLICE_ROWS", 2)
+    save(earlier, **MINUTELY)
+    fire_for(earlier, 1)
+    earlier.open_session(ttl_ms=DAY_MS)
+    save(earlier, queue="new", **MINUTELY)
+    earlier.create(200, names=[f"a-{number}" for number in range(200)], due_ms=earlier.now_ms + DAY_MS)
+    raise_level(earlier)
+    for _ in range(7):
+        earlier.tick()
+    assert ready(earlier) == {"new": 1}
+    assert earlier.machine.next_deadline_ms() != 0
+
+
 def test_a_course_that_level_7_has_finished_keeps_its_count(earlier: Node) -> None:
     course = {"overlap": "OVERLAP_POLICY_ALLOW", **MINUTELY}
     for limit, total in ((1, 1), (2, 3)):

@@ -12,9 +12,10 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.jobs import job_table, schedule_records
+from raftsched.store.jobs import names as job_names
 
-# The most executions or names that one slice reads.
-SLICE_ROWS = 500
+# The most executions or jobs that one slice reads. It passes over this many times as many names of other jobs.
+SLICE_ROWS, _NAMES_PER_ROW = 500, 20
 # The placeholder job id of one special timer, which searches all schedules for executions that level 7 has left in a
 # former queue.
 _ALL_SCHEDULES = 0
@@ -56,7 +57,8 @@ def _search_history(context: ApplyContext, job: int, job_row: bytes, execution_k
 
 def _search_schedules(context: ApplyContext, after: bytes) -> None:
     writer, budget = context.writer, Budget(context.writer, SLICE_ROWS)
-    for position, packed_job in [*islice(rows_beyond(writer.cursor(context.tables.sorted_names), after), SLICE_ROWS)]:
+    names, last = _next_names(context, after)
+    for position, packed_job in names:
         writer.written_rows += 1
         job_row = job_table.get(writer, packed_job)
         if job_row is not None and current_handler.follows_schedule(context, packed_job, job_row):
@@ -67,6 +69,20 @@ def _search_schedules(context: ApplyContext, after: bytes) -> None:
         if budget.is_spent:
             _set_timer(context, _ALL_SCHEDULES, position)
             return
+    if last:
+        _set_timer(context, _ALL_SCHEDULES, last)
+
+
+def _next_names(context: ApplyContext, after: bytes) -> tuple[list[tuple[bytes, bytes]], bytes]:
+    """Returns a slice's names that may be of the form HANDLER@NAME, and the last key that it has passed, if any."""
+    following = rows_beyond(context.writer.cursor(context.tables.sorted_names), after)
+    names, key = [], b""
+    for key, packed_job in islice(following, _NAMES_PER_ROW * SLICE_ROWS):
+        if b"@" in key or job_names.is_truncated(key):
+            names.append((key, packed_job))
+            if len(names) == SLICE_ROWS:
+                break
+    return names, key
 
 
 def _set_timer(context: ApplyContext, job: int, position: bytes) -> None:
