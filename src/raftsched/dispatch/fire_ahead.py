@@ -8,14 +8,15 @@ have few ready executions. The choice is local to this node; the state machine c
 The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
 
 * A *backlogged* lane had at least FULL (24,000) ready executions when the scan reached it. It stays skipped even if it
-  drops below that, because its later rows would otherwise fire before those already passed over.
+  drops below that, because its later rows would otherwise fire before those already passed over. If it runs low while
+  the ordinary Fire is idle, the scan restarts at the oldest row.
 * A *dominant* lane has a large part of the rows that the ordinary Fire, while it is running, will take next. They will
   soon fire anyway, and picking them from among the other rows would cost more than firing all rows in order.
 
 A pass begins about where the previous one ended, so a row can land behind the scan: a job is created with a past due
 time, or a job that catches up gets its next tick. The ordinary Fire reaches such rows, but only at the workers' pace
-while it is mostly idle. The scan then restarts at the oldest row from time to time, which also reconsiders the
-backlogged lanes.
+while it is mostly idle. Each pass then begins with one read of the *rescan*, a second cursor that circles slowly
+through the older rows. Newly due rows thus never wait for it to cross a backlog.
 """
 
 from collections import Counter
@@ -38,8 +39,9 @@ PASS_EVERY_S = 0.1
 # A pass starts this long before the due time at which the previous one ended, because a job that was created since may
 # have an earlier due time.
 LOOK_BACK_MS = 1_000
-# A restart waits this long for each row that the previous one has scanned, which limits rescanning to 5 % of the time.
-REST_PER_ROW_S = 0.000_02
+# A backlogged lane *runs low* when its ready executions fall below this fraction of FULL. The restart that this causes
+# is delayed by REST_PER_ROW_S for each row scanned so far, which limits restarts to 5 % of the time.
+LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
 # The sample for finding dominant lanes is the FRONT_ROWS oldest rows of this node's shards, as far as they are due in
 # the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
 DOMINANT_FRACTION, FRONT_ROWS = 0.125, 2_000
@@ -79,8 +81,10 @@ class FireAhead:
         self._began_ms: int | None = None
         # The monotonic time before which no new pass begins.
         self._next_pass_s = 0.0
-        # Whether the latest pass is the first since the reset, and the monotonic time before which none restarts.
-        self._is_first_pass, self._restart_not_before_s = True, self._clock.monotonic()
+        # The monotonic time before which a lane that runs low does not restart the scan.
+        self._restart_not_before_s = self._clock.monotonic()
+        # The position of the next row for the rescan.
+        self._rescan_position = b""
         # The position of the latest pass's earliest pick that is followed by at most SLICE_ROWS skipped rows, and their
         # number. The next pass goes back to it, since a picked job's next tick may be overdue too.
         self._early_pick: bytes | None = None
@@ -120,10 +124,13 @@ class FireAhead:
             again, self._retry_keys = self._retry_keys, []
             return again
         if not self._position and self._clock.monotonic() >= self._next_pass_s:
-            if not fire_runs and self._clock.monotonic() >= self._restart_not_before_s:
+            if not fire_runs and self._clock.monotonic() >= self._restart_not_before_s and self._has_low_lane():
                 self.reset()
             self._update_dominant_lanes(shards if fire_runs else (), now_ms)
+            passed_ms = self._began_ms
             self._begin(now_ms)
+            if passed_ms is not None and not fire_runs and (behind := self._rescan(shards, passed_ms)):
+                return behind
         picked: list[bytes] = []
         left = SLICE_ROWS
         # Each read seeks in every shard, so the slice ends before its reads get small.
@@ -134,6 +141,7 @@ class FireAhead:
             found = self._pick(scanned)
             picked += found[:room]
             left -= limit
+            self._restart_not_before_s += len(scanned.lanes) * REST_PER_ROW_S
             self._note_read(len(scanned.lanes), found)
             self._position = found[room][ranges.POSITION] if len(found) > room else scanned.following
             self._is_skipping = not found
@@ -146,9 +154,21 @@ class FireAhead:
             # fired.
             self._retry_keys = list(asked)
 
+    def _rescan(self, shards: Sequence[int], until_ms: int) -> list[bytes]:
+        scanned = self._machine.scan_due(shards, self._rescan_position, until_ms, SLICE_ROWS // 2)
+        found = self._pick(scanned)
+        if len(found) > CHUNK_ROWS:
+            self._rescan_position = found[CHUNK_ROWS][ranges.POSITION]
+        else:
+            self._rescan_position = scanned.following or b""
+        if not scanned.following:
+            self._note_read(len(scanned.lanes), found)
+        return found[:CHUNK_ROWS]
+
+    def _has_low_lane(self) -> bool:
+        return any(self._machine.ready_in(lane) < LOW_FRACTION * FULL for lane in self._skipped - self._dominant)
+
     def _note_read(self, rows: int, found: Sequence[bytes]) -> None:
-        if self._is_first_pass:
-            self._restart_not_before_s += rows * REST_PER_ROW_S
         self._skipped_since_pick += rows - len(found)
         if self._early_pick is None or self._skipped_since_pick > SLICE_ROWS:
             self._early_pick = found[0][ranges.POSITION] if found else None
@@ -181,7 +201,7 @@ class FireAhead:
     def _begin(self, now_ms: int) -> None:
         self._next_pass_s = self._clock.monotonic() + PASS_EVERY_S
         from_ms = max(0, self._began_ms - LOOK_BACK_MS) if self._began_ms is not None else 0
-        self._is_first_pass, self._began_ms = not self.is_active, now_ms
+        self._began_ms = now_ms
         position = ranges.position_at(from_ms)
         self._position, self._early_pick = min(position, self._early_pick or position), None
 

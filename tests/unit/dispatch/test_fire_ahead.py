@@ -193,17 +193,25 @@ def run_passes(looped: LoopedMachine, count: int) -> None:
 def test_a_backdated_job_fires_while_the_ordinary_fire_is_idle(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     looped = behind_an_idle_ordinary_fire(node, monkeypatch)
     (job,) = node.create(due_ms=START_MS - 10 * LOOK_BACK_MS, tenant="small")
-    run_passes(looped, 2)
+    run_passes(looped, 10 * FULL // (SLICE_ROWS // 2))
     assert node.job(job).last_execution
     assert looped.ahead() == len(looped.commands)
 
 
-def test_a_job_catches_up_between_two_restarts_of_the_scan(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fire_ahead, "REST_PER_ROW_S", 1)
+def test_newly_due_jobs_do_not_wait_for_the_rescan(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    looped = behind_an_idle_ordinary_fire(node, monkeypatch)
+    for _ in range(10):
+        (job,) = node.create(due_ms=looped.clock.wall + 1, tenant="small")
+        looped.advance(1_000)
+        looped.loop.poll()
+        assert node.job(job).last_execution
+
+
+def test_a_job_that_catches_up_gets_a_tick_in_each_pass(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     policies: dict[str, Any] = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW}
     (job,) = node.create(due_ms=START_MS - 50_000, every_ms=10_000, tenant="small", **policies)
     looped = behind_an_idle_ordinary_fire(node, monkeypatch)
-    run_passes(looped, 6)
+    run_passes(looped, 1)
     assert len(node.executions_of(job)) == 6
 
 
@@ -435,3 +443,13 @@ def test_a_job_does_not_pass_an_older_one_of_its_key_in_the_shard_of_another_nod
     looped.advance(2_000)
     looped.steps_until_fired(second)
     assert 0 < node.job(first).last_execution < node.job(second).last_execution
+
+
+def test_a_job_that_waits_behind_a_fifo_backlog_keeps_its_place_in_its_concurrency_key(node: Node) -> None:
+    key: dict[str, Any] = {"concurrency_key": "db", "concurrency_limit": 1}
+    node.create(10 * FULL, due_ms=START_MS - MINUTE_MS, tenant="big", fifo=True)
+    node.create(due_ms=START_MS - 2, tenant="big", fifo=True, handler="other", **key)
+    (later,) = node.create(due_ms=START_MS - 1, tenant="small", **key)
+    (free,) = node.create(due_ms=START_MS, tenant="small")
+    LoopedMachine(node).steps_until_fired(free)
+    assert not node.job(later).last_execution

@@ -39,7 +39,9 @@ class DueLanes:
         left out too, because they would overtake an older job.
         """
         is_skipped = np.fromiter(map(skipped.__contains__, self.lanes), np.bool_)
-        if passed_keys is not None:
+        count = -1
+        # An entry that one of its keys holds back flags the other one too.
+        while passed_keys is not None and count < (count := int(np.count_nonzero(is_skipped))):
             for order_keys in self.order_keys:
                 flags = order_keys % len(passed_keys)
                 passed_keys[flags[is_skipped]] = True
