@@ -60,7 +60,7 @@ def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
         "FAILING",
         f"{lines} on {_hosts(view, jobs)} exited with 1 in silence, as `test … && work` does without work.",
         "Check each line, because its work may fail in that way too. Write `# harmless: 1` above the harmless ones.",
-        "hosts",
+        "hosts --host-jobs",
         severe=False,
         handler=SHELL_HANDLER,
         job_id=jobs[0].id,

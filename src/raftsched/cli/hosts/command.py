@@ -26,6 +26,7 @@ from raftsched.model.limits import PAGE_SIZE_MAX
 _DETAIL_LENGTH = 400
 # A search of all jobs recommends --host-jobs once it has taken this many pages.
 _MANY_PAGES = 5
+_ONLY_BY_NAME = "Jobs that are not named after their queue are listed only without --host-jobs."
 
 
 @click.command("hosts", epilog=EXIT_CODES_HELP)
@@ -42,7 +43,7 @@ _MANY_PAGES = 5
 @click.option(
     "--host-jobs",
     is_flag=True,
-    help="Read only the jobs of hosts, as `crontab import` and `apply` make them; fast in any cluster.",
+    help="Read only the jobs that are named after their host, such as db1/backup; fast in any cluster.",
 )
 @namespace_option
 @connects_and_watches
@@ -87,12 +88,15 @@ def hosts(
         statuses = host_statuses(jobs, _hosts_of(client, jobs), errors)
         if not statuses:
             advice = "NAME is a job with `hosts` in an apply file; for a single job, use `raftsched why`"
-            raise Failure("no job matches", exit_code=NOT_FOUND, reason="JOB_NOT_FOUND", advice=advice if name else "")
+            advice = advice if name else _ONLY_BY_NAME if host_jobs else ""
+            raise Failure("no job matches", exit_code=NOT_FOUND, reason="JOB_NOT_FOUND", advice=advice)
     problems = sum(one.is_problem for one in statuses)
     if connection.as_json:
         print_json({"problems": problems, "jobs": statuses})
     else:
         _print(statuses)
+        if host_jobs:
+            click.echo(_ONLY_BY_NAME)
     if problems:
         print_warnings()
         sys.exit(ERROR)

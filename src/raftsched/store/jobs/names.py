@@ -19,7 +19,7 @@ from raftsched.store.writer import Writer
 Name = tuple[str, str]
 
 # LMDB limits the length of keys, so a longer name is truncated to this size and followed by its hash.
-_TEXT_BYTES = 96
+TEXT_BYTES = 96
 
 
 def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
@@ -43,7 +43,7 @@ def scan(reads: Reads, namespace: str, prefix: str, after: bytes = b"") -> Itera
     The order is that of the names' first bytes. If the prefix is longer than those, the caller must compare it again.
     Names from level 1 are not found.
     """
-    cursor, start = reads.cursor(reads.tables.sorted_names), f"{namespace}\0{prefix}".encode()[:_TEXT_BYTES]
+    cursor, start = reads.cursor(reads.tables.sorted_names), f"{namespace}\0{prefix}".encode()[:TEXT_BYTES]
     for key in keys_with_prefix(cursor, start, max(start, after + b"\0")):
         yield key, _name_at(reads, key, packed_job := cursor.value()), packed_job
 
@@ -55,7 +55,7 @@ def every_name(reads: Reads) -> Iterator[tuple[str, bytes]]:
 
 def is_truncated(key: bytes) -> bool:
     """Whether this key of `sorted_names` has only the beginning of its name."""
-    return len(key) > _TEXT_BYTES
+    return len(key) > TEXT_BYTES
 
 
 def _name_at(reads: Reads, key: bytes, packed_job: bytes) -> str:
@@ -106,7 +106,7 @@ def free_many(writer: Writer, names: Sequence[Name], packed_jobs: Sequence[bytes
 
 def _sorted_keys(names: Sequence[Name]) -> list[bytes]:
     texts = map(str.encode, map("\0".join, names))
-    return [text if len(text) <= _TEXT_BYTES else text[:_TEXT_BYTES] + keys.digest_key([text]) for text in texts]
+    return [text if len(text) <= TEXT_BYTES else text[:TEXT_BYTES] + keys.digest_key([text]) for text in texts]
 
 
 def _stored_digests(writer: Writer, names: Sequence[Name]) -> list[bytes]:

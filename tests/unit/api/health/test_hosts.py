@@ -29,7 +29,7 @@ async def test_a_host_of_another_namespace_is_named_with_it(harness: Harness) ->
     await harness.client.create("shell.run", name="db1/dump", queue="db1", cron="@daily", namespace="team")
     (found,) = (await harness.client.health(linearizable=True)).problems
     assert found.summary.startswith("The host db1 cannot run its jobs of the namespace team: ")
-    assert found.command == "raftsched hosts --namespace team --host db1"
+    assert found.command == "raftsched hosts --host-jobs --namespace team --host db1"
 
 
 async def test_a_host_is_a_problem_until_it_has_a_worker_or_no_jobs(harness: Harness) -> None:

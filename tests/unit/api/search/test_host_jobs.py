@@ -22,7 +22,8 @@ from tests.unit.state.support.searches import all_pages
 
 # As prefixes of names, these queues sort in another order than on their own.
 QUEUES = ("db", "db-1", "db.1", "db1", "z" * 63)
-NAMESPACES = ("default", "ops", "ops-2")
+# With the last namespace, the index truncates some names before their slash, and others right at it.
+NAMESPACES = ("default", "ops", "ops-2", "n" * 32, "n" * 39)
 
 
 def spec(name: str, queue: str = "db", handler: str = "shell.run", namespace: str = "", **labels: str) -> JobSpec:

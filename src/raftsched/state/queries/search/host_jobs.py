@@ -16,8 +16,10 @@ from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.progress import PROGRESS_COST, Progress
 from raftsched.store import keys, rows
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs import names as job_names
 from raftsched.v1 import job_pb2
 
 _EARLIER_LINE = EARLIER_LINE_PREFIX.encode()
@@ -48,11 +50,14 @@ def _sorted(view: View, namespace: str, start: bytes) -> Iterator[_Stop]:
     cursor, scope = view.cursor(view.tables.sorted_names), namespace.encode() + b"\0" if namespace else b""
     position = max(start, scope, b"\0")
     while cursor.set_range(position) and (key := cursor.key()).startswith(scope):
-        own, _, name = key.partition(b"\0")
-        if _is_named_after_host(view, name):
-            yield key, cursor.value(), (position := key + b"\0")
+        own, _, name = key[: job_names.TEXT_BYTES].partition(b"\0")
+        position = key + b"\0"
+        if _is_named_after_host(view, name) or (job_names.is_truncated(key) and _begins_queue(view, name)):
+            yield key, cursor.value(), position
         else:
-            yield key, None, (position := own + b"\0" + _next_candidate(view, name))
+            candidate = own + b"\0" + _next_candidate(view, name)
+            position = max(position, candidate[: job_names.TEXT_BYTES])
+            yield key, None, position
 
 
 def _hashed(view: View, start: bytes) -> Iterator[_Stop]:
@@ -82,6 +87,10 @@ def _next_candidate(view: View, name: bytes) -> bytes:
 
 def _is_queue(view: View, name: bytes) -> bool:
     return view.get(view.tables.interned, _QUEUE + name) is not None
+
+
+def _begins_queue(view: View, text: bytes) -> bool:
+    return any(keys_with_prefix(view.cursor(view.tables.interned), _QUEUE + text))
 
 
 def _is_of_host(view: View, job_row: bytes) -> bool:
