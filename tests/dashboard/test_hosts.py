@@ -1,6 +1,7 @@
 """The Hosts page ranks hosts, agrees with `raftsched hosts`, and the pages of jobs lead to it."""
 
 import json
+import re
 import sys
 
 import pytest
@@ -36,7 +37,6 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
     visitor.open(shop.url, f"jobs/db1/{name}")
     visitor.sees("No attempt starts twice. A run outlasts an outage of 2h.", within=visitor.card("Settings"))
     visitor.heading.get_by_role("link", name="All hosts").click()
-    visitor.main.get_by_role("link", name="Search all jobs").click()
     visitor.sees("3 problems in 5 jobs")
     rows = visitor.main.locator("tbody tr, .hosts li")
     for line in lines:
@@ -46,8 +46,6 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
     visitor.check_accessibility()
 
     visitor.heading.get_by_role("link", name="Every host").click()
-    # These jobs are not named after their queues.
-    visitor.main.get_by_role("link", name="Search all jobs").click()
     visitor.sees("web1", "Cannot run jobs", within=rows.first)
     visitor.sees("<b>No space left</b>", within=rows.filter(has_text="web2"))
     visitor.check_accessibility()
@@ -93,8 +91,14 @@ def test_silent_and_recovered_lines_hide_no_problem(visitor: Visitor, shop: Shop
         rows.get_by_role("link", name=f"The host {name}-down").click()
         visitor.sees("1 problem in 1 job")
 
+        # In a large cluster, the page finds the jobs by name, unless it is asked to search.
+        large = {**shop.get("status"), "jobs": 1_000_000}
+        visitor.page.route(re.compile(r"/api/status"), lambda route: route.fulfill(json=large))
         visitor.open(shop.url, "hosts")
-        visitor.sees(f"{name}-down", "Cannot run jobs", "Search all jobs")
+        visitor.sees(f"{name}-down", "Cannot run jobs")
+        visitor.main.get_by_role("link", name="Search all jobs").click()
+        expect(visitor.main.get_by_role("link", name=name, exact=True)).to_have_attribute("href", re.compile("search="))
+        visitor.page.unroute_all(behavior="ignoreErrors")
         visitor.open(shop.url, f"hosts?host={name}")
         visitor.sees("2 failed, 1 wrote errors, 3 failed silently", "a notice · <b>no database</b>")
         visitor.main.get_by_role("link", name="Wrote errors").click()

@@ -7,6 +7,7 @@ puts these problems into the health report.
 from collections.abc import Sequence
 from functools import partial
 
+from raftsched.api.health.hosts import hosts_command
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.handler_sets import SHELL_HANDLER
@@ -55,12 +56,12 @@ def failing_problems(view: View, failing: Failing) -> tuple[list[HealthProblem],
 
 
 def _minor(view: View, jobs: Sequence[FailingJob]) -> HealthProblem:
-    (execution, _), lines = jobs[0].latest, counted(len(jobs), "crontab line")
+    (execution, execution_row), lines = jobs[0].latest, counted(len(jobs), "crontab line")
     return problem(
         "FAILING",
         f"{lines} on {_hosts(view, jobs)} exited with 1 in silence, as `test … && work` does without work.",
         "Check each line, because its work may fail in that way too. Write `# harmless: 1` above the harmless ones.",
-        "hosts --host-jobs",
+        hosts_command(get_profile(view, execution_row[rows.EXECUTION_PROFILE]).namespace),
         severe=False,
         handler=SHELL_HANDLER,
         job_id=jobs[0].id,

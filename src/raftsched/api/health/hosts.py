@@ -18,13 +18,17 @@ _COMMAND_LENGTH = 120
 
 
 def host_problems(hosts: Sequence[Host]) -> list[HealthProblem]:
-    return first_few(hosts, _describe_host, "hosts that cannot run their jobs", "hosts --host-jobs")
+    command = hosts_command(hosts[-1].namespace) if hosts else ""
+    return first_few(hosts, _describe_host, "hosts that cannot run their jobs", command)
+
+
+def hosts_command(namespace: str) -> str:
+    return "hosts --host-jobs" + ("" if namespace == "default" else f" --namespace {namespace}")
 
 
 def _describe_host(host: Host) -> HealthProblem:
     next_step = "Start its worker. If the host is gone for good, remove its jobs, or pause its queue."
-    scope = "" if host.namespace == "default" else f" --namespace {host.namespace}"
-    command = command_with_name(f"hosts --host-jobs{scope} --host", host.name)
+    command = command_with_name(f"{hosts_command(host.namespace)} --host", host.name)
     return problem("NO_WORKER", host.problem, next_step, command, queue=host.name, handler=host.handler)
 
 

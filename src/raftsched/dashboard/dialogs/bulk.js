@@ -3,6 +3,7 @@
 
 import { change } from "../api/change.js";
 import { asProblem, call } from "../api/client.js";
+import { ownNamespace } from "../api/rights.js";
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
@@ -170,6 +171,7 @@ function examples(matches, total, noun) {
  */
 function described(selection) {
   const set = conditions(selection);
-  if (!set.length) return h("p", {}, "No filter is set, so this applies to the whole cluster.");
+  const all = ownNamespace() ? `the whole namespace ${ownNamespace()}` : "the whole cluster";
+  if (!set.length) return h("p", {}, `No filter is set, so this applies to ${all}.`);
   return facts(Object.fromEntries(set));
 }

@@ -1,5 +1,6 @@
 // The Hosts page: a row for each host, or with a filter the latest tick of each job, problems first.
 
+import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { SMALL_RIBBON_CELLS, smallRibbon } from "../charts/small-ribbon.js";
 import { h } from "../lib/dom.js";
@@ -38,7 +39,7 @@ export function hostsPage() {
   const labels = [name && `${DECLARED_AS_LABEL}=${name}`, label].filter((one) => !!one).map(String);
   const listsJobs = !!(labels.length || host || handler);
   const where = { namespace, queue: host, handler, labels, recurring: !labels.length };
-  const byName = !(search || label || handler) && findsHostJobs();
+  const byName = !(search || label || handler) && findsHostJobs() && !canSearchAllJobs();
   const pages = byName || labels.length || host ? Number.POSITIVE_INFINITY : UNFILTERED_PAGES;
   const jobs = read(
     "GET /api/jobs",
@@ -61,7 +62,7 @@ export function hostsPage() {
   const subject = name ? `${name} on each host` : host ? `each job of ${host}` : "each job";
   return [
     heading("Hosts", {
-      parent: listsJobs && link("Every host", "hosts", { namespace }),
+      parent: listsJobs && link("Every host", "hosts", { namespace, search }),
       detail: listsJobs ? `The latest tick of ${subject}` : "Each host and its recurring jobs, worst first",
     }),
     filters(
@@ -91,6 +92,12 @@ export function hostsPage() {
       ]),
     ),
   ];
+}
+
+/** Whether the cluster is so small that a search finds every job of a host, whatever its name. */
+function canSearchAllJobs() {
+  const jobs = status().data?.jobs ?? 0;
+  return jobs > 0 && jobs <= UNFILTERED_PAGES * API_PAGE_SIZE;
 }
 
 /**
@@ -237,16 +244,11 @@ function runTime({ job }) {
   return latest === undefined ? NOTHING : twoLines(duration(latest), earlier.length > 0 && `was ${duration(median)}`);
 }
 
-/**
- * Returns the query parameter without which the page of a job's host may lack the job.
- * @param {Api.Job} job
- */
-const searchOf = ({ name, queue, handler, labels }) =>
-  name?.startsWith(`${queue}/`) && (handler === SHELL_HANDLER || labels[HOST_LABEL]) ? undefined : "all";
-
 /** @param {HostStatus} one */
-const hostLink = ({ host, job }) =>
-  link(host, "hosts", { host: job.queue, namespace: route().query.namespace, search: searchOf(job) });
+function hostLink({ host, job }) {
+  const { namespace, search } = route().query;
+  return link(host, "hosts", { host: job.queue, namespace, search });
+}
 
 /** @param {HostStatus} one */
 const hostJobLink = ({ job }) => link(inNamespace(job.namespace, jobName(job)), `jobs/${job.job_id}`);
