@@ -70,11 +70,11 @@ def open_circuits(world: World, one: Execution | Job) -> list[Circuit]:
 
 
 def is_paced(world: World, one: Execution | Job) -> bool:
-    return any(not circuit.is_proven for circuit in open_circuits(world, one))
+    return any(not circuit.is_breaker for circuit in open_circuits(world, one))
 
 
 def has_open_breaker(world: World, one: Execution | Job) -> bool:
-    return any(circuit.is_proven for circuit in open_circuits(world, one))
+    return any(circuit.is_breaker for circuit in open_circuits(world, one))
 
 
 def limits_allow_circuits(world: World, _step: Step) -> list[str]:

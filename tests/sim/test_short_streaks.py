@@ -23,7 +23,7 @@ def test_every_kind_of_circuit_opens_amid_faults() -> None:
     def has_seen_all(simulation: Simulation) -> bool:
         for machine in [node.live.machine for node in simulation.nodes if node.is_up]:
             opened = machine.queues.limits.circuits.open.values()
-            seen.update("open breaker" if circuit.is_proven else "paced handler" for circuit in opened)
+            seen.update("open breaker" if circuit.is_breaker else "paced handler" for circuit in opened)
             seen.update(["ejected worker"] * bool(machine.ejections))
         seen.update(WANTED & simulation.ledger.calls.keys())
         return seen == WANTED

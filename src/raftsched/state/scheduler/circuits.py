@@ -84,9 +84,9 @@ class Circuits:
         self.wary_until_ms = max(self.wary_until_ms, circuit.wary_until_ms)
         if not circuit.opened_ms:
             self._close(slot)
-        elif slot not in (self.breakers if circuit.is_proven else self.open):
+        elif slot not in (self.breakers if circuit.is_breaker else self.open):
             self.open[slot] = circuit
-            if circuit.is_proven:
+            if circuit.is_breaker:
                 self.breakers.add(slot)
             self._limited.add(slot)
             self.switched.add(slot)
@@ -204,7 +204,7 @@ class Circuits:
         """Returns the open circuits by slot: all, or those among `slots`. Any thread may call it."""
         found = self.open.copy() if slots is None else {slot: self.open.get(slot) for slot in slots}
         return {
-            slot: OpenCircuit(Scope.of(slot), bool(one.is_proven), one.opened_ms, one.execution, one.most_leased)
+            slot: OpenCircuit(Scope.of(slot), one.is_breaker, one.opened_ms, one.execution, one.most_leased)
             for slot, one in found.items()
             if one
         }

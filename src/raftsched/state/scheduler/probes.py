@@ -86,7 +86,7 @@ class Probes:
             turn += 1
         failed = set(circuit.sources if turn % len(_TURNS) == _SPREAD else ())
         untried, found = self._lanes(scope, turn, failed)
-        breaker = circuit if circuit.is_proven and not self._taker.ejection else None
+        breaker = circuit if circuit.is_breaker and not self._taker.ejection else None
         # The order of the sample decides among equals. A breaker's must begin with the lane whose turn it is.
         sampled = (found, untried) if breaker else (untried, found)
         sample = [one for own in sampled for one in _sample(own, ENTRY_BYTES, turn)]

@@ -107,4 +107,4 @@ def lasting_as_circuits(view: View, only_session: int) -> Iterator[tuple[int, Ha
     for session, pool, one in read_ejections(view, only_session):
         if one.is_lasting:
             failures, is_proven = one.failed_probes, int(one.is_confirmed)
-            yield session, pool, Circuit(failures, execution=one.execution, opened_ms=one.since_ms, is_proven=is_proven)
+            yield session, pool, Circuit(failures, execution=one.execution, opened_ms=one.since_ms, escalated=is_proven)

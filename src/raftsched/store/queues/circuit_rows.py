@@ -71,8 +71,9 @@ class Circuit:
     at_ms: int = 0
     # The number of probes so far, which decides where the next one comes from (state/scheduler/probes.py).
     turn: int = 0
-    # 1 if the circuit is open as a circuit breaker, or if its worker is known to be broken.
-    is_proven: int = 0
+    # 1 once an open circuit has *escalated*, after which it lasts longer without a failure. Read it as `is_breaker` for
+    # the circuit of some work, and as `is_proven` for that of a worker.
+    escalated: int = 0
 
     # Only for a worker: how many more successes in a row the other workers must have, and the probes that have failed
     # after such a series.
@@ -91,6 +92,16 @@ class Circuit:
     jobs: tuple[int, ...] = ()
     # Likewise its sources, each a `source_of` a tenant and a concurrency key.
     sources: tuple[int, ...] = ()
+
+    @property
+    def is_breaker(self) -> bool:
+        """Whether the circuit of some work is open as a circuit breaker, and not merely as a pace."""
+        return self.escalated != 0
+
+    @property
+    def is_proven(self) -> bool:
+        """Whether the worker of this circuit is known to be broken."""
+        return self.escalated != 0
 
     @property
     def burst(self) -> int:

@@ -48,7 +48,7 @@ def _converted_breakers(context: ApplyContext) -> dict[int, Circuit]:
         else:
             certain, uncertain = namespaces[field, getattr(scope, field)], namespaces[field, 0]
         for namespace in sorted(certain | uncertain):
-            new = Circuit(streak=max(1, old.streak), began_ms=old.opened_ms, failing_ms=old.failing_ms, is_proven=1)
+            new = Circuit(streak=max(1, old.streak), began_ms=old.opened_ms, failing_ms=old.failing_ms, escalated=1)
             new.expires_ms = context.now_ms + (settings.proven_idle_ms if namespace in certain else settings.idle_ms)
             streaks.probe_every(new, settings.breaker_probe_ms, context.now_ms)
             # The day in which failures cost no attempts does not begin again.

@@ -14,6 +14,7 @@ time, an open circuit would stop all work.
 """
 
 from collections.abc import Sequence
+from itertools import compress
 
 import numpy as np
 
@@ -53,37 +54,66 @@ def note_failures(
     details: Sequence[Failure],
     is_ejected: Sequence[bool],
 ) -> list[int]:
-    """Counts failures in their circuits, and returns the positions of those that an open breaker spares.
-
-    A failure counts towards opening a circuit only if its worker is not ejected, and no narrower circuit is open.
-    """
-    limits, circuits, columns = context.limits, context.limits.circuits, context.catalog.columns(ended["profile"])
-    kinds = scopes.KINDS if limits.breakers else (scopes.OF_HANDLER,)
-    outweighed, profiles, tenants = _outweighed(context, kinds, columns), columns.settings(), columns["tenant"].tolist()
-    changed, spared, counts = dict[int, Circuit](), [], [*map(may_be_outage, profiles, details)]
-    if not all(counts):
+    """Counts failures in their circuits, and returns the positions of those that an open breaker spares."""
+    circuits, columns = context.limits.circuits, context.catalog.columns(ended["profile"])
+    counter, profiles, spared = _FailureCounter(context, columns), columns.settings(), []
+    if not all(counts := [*map(may_be_outage, profiles, details)]):
         refund_probes(context, ended.where(~np.array(counts)))
-    for at, (attempt, profile, failure) in enumerate(zip(attempts, profiles, details, strict=True)):
-        is_explained, is_spared = is_ejected[at], False
-        names = scopes.packed(profile.queue, tenants[at], profile.handler, profile.namespace)
-        for kind in kinds if counts[at] else ():
-            circuit = changed.get(slot := ~(names & kind)) or circuits.by_slot.get(slot)
-            is_open = bool(circuit and circuit.opened_ms)
-            if not is_open and (is_explained or outweighed[kind][at]):
-                continue
-            may_pace = kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)
-            if (has_breaker := bool(limits.breakers) and limits.has_breaker(slot)) or may_pace:
-                circuit = changed[slot] = circuit or Circuit()
-                leased = limits.leased(handler_slot(profile.handler)) + len(ended)
-                circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)
-                _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=may_pace)
-                is_explained |= bool(circuit.opened_ms)
-                is_spared |= is_open and bool(circuit.is_proven) and context.is_spared(profile, circuit.opened_ms)
-        if is_spared and not failure.permanent:
+    for at in compress(range(len(ended)), counts):
+        were_open = counter.add(at, attempts[at], profiles[at], is_ejected=is_ejected[at])
+        if were_open and _is_spared(context, profiles[at], details[at], were_open):
             spared.append(at)
-    circuits.put_all(changed)
-    context.limits_eased([*filter(circuits.open.__contains__, changed), *circuits.remove(circuits.excess())])
+    circuits.put_all(counter.changed)
+    context.limits_eased([*filter(circuits.open.__contains__, counter.changed), *circuits.remove(circuits.excess())])
     return spared
+
+
+def _is_spared(context: ApplyContext, profile: Profile, failure: Failure, were_open: Sequence[Circuit]) -> bool:
+    breakers = (circuit for circuit in were_open if circuit.is_breaker)
+    return not failure.permanent and any(context.is_spared(profile, breaker.opened_ms) for breaker in breakers)
+
+
+class _FailureCounter:
+    """Adds the failures of one batch to the circuits of their scopes, from the narrowest scope to the widest.
+
+    An open circuit counts every failure. A closed one counts only a failure that nothing else explains: neither its
+    worker's ejection, nor a narrower open circuit. Nor does it count one that the entry's successes outweigh.
+    """
+
+    def __init__(self, context: ApplyContext, failed: ProfileColumns) -> None:
+        self._context, self._tenants = context, failed["tenant"].tolist()
+        self._kinds = scopes.KINDS if context.limits.breakers else (scopes.OF_HANDLER,)
+        self._outweighed = _outweighed(context, self._kinds, failed)
+        # The circuits that have counted a failure, by slot. The caller stores them.
+        self.changed: dict[int, Circuit] = {}
+
+    def add(self, at: int, attempt: Attempt, profile: Profile, *, is_ejected: bool) -> list[Circuit]:
+        """Counts the failure at this position of the batch. Returns those of its circuits that were open before."""
+        names = scopes.packed(profile.queue, self._tenants[at], profile.handler, profile.namespace)
+        were_open, is_explained = [], is_ejected
+        for kind in self._kinds:
+            circuit = self.changed.get(slot := ~(names & kind)) or self._context.limits.circuits.by_slot.get(slot)
+            was_open = circuit is not None and circuit.opened_ms != 0
+            if not was_open and (is_explained or self._outweighed[kind][at]):
+                continue
+            if circuit := self._count(kind, slot, circuit, attempt, profile):
+                is_explained |= circuit.opened_ms != 0
+                were_open += [circuit] if was_open else []
+        return were_open
+
+    def _count(
+        self, kind: int, slot: int, circuit: Circuit | None, attempt: Attempt, profile: Profile
+    ) -> Circuit | None:
+        """Returns the circuit with the failure added, or None if the scope has neither a pace nor a breaker."""
+        context, limits = self._context, self._context.limits
+        may_pace = kind == scopes.OF_HANDLER and _may_pace(context, profile, attempt)
+        if not ((has_breaker := bool(limits.breakers) and limits.has_breaker(slot)) or may_pace):
+            return None
+        circuit = self.changed[slot] = circuit or Circuit()
+        leased = limits.leased(handler_slot(profile.handler)) + len(self._tenants)
+        circuit.most_leased = max(circuit.most_leased if circuit.streak else 0, leased)
+        _add_failure(context, circuit, attempt, has_breaker=has_breaker, may_pace=may_pace)
+        return circuit
 
 
 def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
@@ -98,7 +128,7 @@ def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
     columns = context.catalog.columns(ended["profile"])
     for slot, own in [*circuits.governing(columns.__getitem__)]:
         probes = own[ended["leased_ms"][own] > (circuit := circuits.open[slot]).opened_ms]
-        if len(probes) and circuit.is_proven:
+        if len(probes) and circuit.is_breaker:
             for source in map(source_of, *(columns[name][probes].tolist() for name in ("tenant", "concurrency_key"))):
                 streaks.add_source(circuit, source)
             circuits.put(slot, circuit)
@@ -130,15 +160,17 @@ def _add_failure(
         # The probes slow down as the outage lasts.
         interval_ms = max((now_ms - (circuit.opened_ms or now_ms)) // 4, settings.handler_probe_ms)
         streaks.probe_every(circuit, min(interval_ms, settings.breaker_probe_ms), now_ms)
-        circuit.is_proven = 1
+        circuit.escalated = 1
     elif may_pace and not circuit.opened_ms and streaks.is_long(settings, circuit, settings.handler_streak):
         streaks.probe_every(circuit, settings.handler_probe_ms, now_ms)
 
 
 def least_slot_ms(context: ApplyContext, failed: ExecutionBatch) -> Ints | int:
-    """Makes the bad jobs that drain after a false alarm as costly as probes, which are an interval apart.
+    """Returns the least slot time that each of these failed attempts costs its tenant in the fair shares.
 
-    Failures are so short that each of sixty dead tenants would otherwise get a hundred starts for one of a healthy one.
+    That is 1 ms, except after a false alarm. The circuit then stays closed for a while, so that the bad jobs drain, and
+    each of their failures is charged as the interval between two probes. Failures are so short that each of sixty dead
+    tenants would otherwise get a hundred starts for one of a healthy tenant.
     """
     if context.now_ms >= (circuits := context.limits.circuits).wary_until_ms:
         return 1
@@ -185,7 +217,7 @@ def remove_unwanted(context: ApplyContext) -> list[int]:
     limits = context.limits
 
     def is_wanted(slot: int, circuit: Circuit) -> bool:
-        is_default = (scope := Scope.of(slot)).kind == scopes.OF_HANDLER and not circuit.is_proven
+        is_default = (scope := Scope.of(slot)).kind == scopes.OF_HANDLER and not circuit.is_breaker
         return limits.has_breaker(slot) or (is_default and not limits.ignores_streaks(scope.handler))
 
     return limits.circuits.remove([slot for slot, one in limits.circuits.by_slot.items() if not is_wanted(slot, one)])

@@ -55,7 +55,7 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, attempts: Sequen
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
         if circuit and circuit.opened_ms:
             circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
-            circuit.is_proven = int(circuit.proofs >= settings.proving_probes)
+            circuit.escalated = int(circuit.proofs >= settings.proving_probes)
         else:
             failed_in_pools.setdefault(pools[at], set()).add(sessions[at])
             is_full = not circuit and workers.all.count >= MAX_CIRCUITS
@@ -123,7 +123,7 @@ def take_probe(
     circuit, ready = context.worker_circuits.ejections.by_pool[pool][session], context.ready
     if content_at(circuit, context.now_ms) < EXECUTION:
         return None
-    may_probe = partial(_may_probe, context, handlers, bool(circuit.is_proven))
+    may_probe = partial(_may_probe, context, handlers, circuit.is_proven)
     selection = ready.select([queue], 1, handlers, Taker(session, ejection=circuit, may_probe=may_probe))
     circuit.content, circuit.at_ms, circuit.turn = 0, context.now_ms, circuit.turn + 1
     context.worker_circuits.put(session, pool, circuit)

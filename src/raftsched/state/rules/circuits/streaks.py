@@ -68,7 +68,7 @@ def add_failure(settings: CircuitSettings, circuit: Circuit, attempt: Attempt, n
     add_source(circuit, attempt.source)
     circuit.execution = attempt.execution
     circuit.failing_ms = max(now_ms - attempt.leased_ms, circuit.failing_ms * 3 // 4)
-    circuit.expires_ms = now_ms + (settings.proven_idle_ms if circuit.is_proven else settings.idle_ms)
+    circuit.expires_ms = now_ms + (settings.proven_idle_ms if circuit.escalated else settings.idle_ms)
 
 
 def add_source(circuit: Circuit, source: int) -> None:
@@ -111,7 +111,7 @@ def probe_every(circuit: Circuit, interval_ms: int, now_ms: int) -> None:
 
 
 def close(circuit: Circuit) -> None:
-    circuit.opened_ms = circuit.rate = circuit.content = circuit.is_proven = circuit.proofs = 0
+    circuit.opened_ms = circuit.rate = circuit.content = circuit.escalated = circuit.proofs = 0
 
 
 def survival_ms(settings: CircuitSettings, circuit: Circuit) -> int:
