@@ -35,6 +35,7 @@ from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.readahead import Readahead
 from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
+from raftsched.store.known_keys import KnownKeys
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.pacing import Pace
 
@@ -387,10 +388,8 @@ class Store:
         # The keys that the write transaction has put or deleted. Open scans rely on it, so a running node writes only
         # through `Writer` or `put`. It is kept even without a scan, since one may begin amid the transaction.
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
-        # The results of `Writer.has_rows`, by table and prefix, each with the number of `written` keys that it covers.
-        self.known_prefixes: defaultdict[Table, dict[bytes, tuple[bool, int]]] = defaultdict(dict)
-        # By table: the keys around the gap that `Writer.get` has verified last, and the number of `written` keys then.
-        self.known_gaps: dict[Table, tuple[bytes, bytes, int]] = {}
+        # What the writer's searches have found, by table.
+        self.known_keys: defaultdict[Table, KnownKeys] = defaultdict(KnownKeys)
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
@@ -468,17 +467,15 @@ class Store:
             self.commits.observe(time.monotonic() - began_s)
 
     def _forget_written(self) -> None:
-        for table in self.written.keys() & self.known_prefixes.keys():
-            del self.known_prefixes[table]
-        self.known_gaps.clear()
+        for table in self.written.keys() & self.known_keys.keys():
+            del self.known_keys[table]
         self.written.clear()
 
     def abort(self) -> None:
         """Discards the writes since the last commit."""
         self.deferred.clear()
         self.written.clear()
-        self.known_prefixes.clear()
-        self.known_gaps.clear()
+        self.known_keys.clear()
         self.shared.clear()
         self.forget_codecs()
         if self._write is not None:

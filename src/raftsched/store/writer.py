@@ -29,9 +29,6 @@ if TYPE_CHECKING:
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
 _FEWEST_CURSOR_MOVES = 4
-# `has_rows` compares this many written keys with its prefix in the time of one search.
-_MOST_RECHECKED = 32
-_NO_GAP = b"", b"", 0
 
 
 class Hash(Protocol):
@@ -60,7 +57,7 @@ class Writer:
         self.shared = store.shared
         self._tags = store.tags
         self._written = store.written
-        self._known_prefixes, self._known_gaps = store.known_prefixes, store.known_gaps
+        self._known_keys = store.known_keys
         self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
         self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
@@ -97,15 +94,9 @@ class Writer:
         txn, codec = self._store.write, self._store.codecs[table]
         if (stored := txn.get(key, None, table)) is not None:
             return codec.decode(key, stored)
-        if codec.end and not self._is_in_known_gap(table, key):
-            before, after = open_cursor(txn, self.tables, table, codec).gap_around(key)
-            self._known_gaps[table] = before, after, len(self._written.get(table, ()))
+        if codec.end and not (known := self._known_keys[table]).lacks(key, written := self._written.get(table, ())):
+            known.note_gap(open_cursor(txn, self.tables, table, codec).gap_around(key), written)
         return None
-
-    def _is_in_known_gap(self, table: lmdb._Database, key: bytes) -> bool:
-        """Whether the key's absence is verified already. The optional rows of one job mostly share a gap."""
-        before, after, writes = self._known_gaps.get(table, _NO_GAP)
-        return before < key < after and writes == len(self._written.get(table, ()))
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         return large_values.of(self.cursor(table)).get_part(key, start, stop)
@@ -172,14 +163,11 @@ class Writer:
 
     def has_rows(self, table: lmdb._Database, prefix: bytes = b"") -> bool:
         """Whether any key has this prefix. The result is cached, so the prefix must be a constant."""
-        known, written = self._known_prefixes[table], self._written.get(table, ())
-        found, checked = known.get(prefix) or (False, -_MOST_RECHECKED - 1)
-        if checked == len(written):
-            return found
-        if len(written) - checked > _MOST_RECHECKED or any(map(bytes.startswith, written[checked:], repeat(prefix))):
+        known, written = self._known_keys[table], self._written.get(table, ())
+        if (found := known.has_prefix(prefix, written)) is None:
             cursor = self.cursor(table) if prefix else self._store.write.cursor(table)
             found = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
-        known[prefix] = found, len(written)
+            known.note_prefix(prefix, written, is_used=found)
         return found
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
@@ -283,7 +271,7 @@ class Writer:
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
         """Deletes a row, and returns whether it existed."""
-        if self._is_in_known_gap(table, key):
+        if self._known_keys[table].lacks(key, self._written.get(table, ())):
             return False
         deleted = self.cursor(table).set_key(key) and self._store.write.delete(key, db=table)
         if deleted:

@@ -58,7 +58,7 @@ MAY_REMAIN = {
     ),
     "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
     "one flag for Fire and one for Lease": "Prefetcher._cold",
-    "one flag for each of a few constant prefixes": "Store.known_prefixes",
+    "for each table, one gap and a flag for each of a few constant prefixes": "Store.known_keys",
     "the result for the latest batch, even an empty one": "Catalog._latest_columns",
 }
 # In these tables, each kind of row is counted apart. The pattern finds the kind at the start of the key.
