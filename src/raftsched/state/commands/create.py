@@ -67,14 +67,14 @@ def apply_create_jobs(
     if known := idempotency_keys.find(context, command.key_namespace, command.key):
         return known.result_for(command.fingerprint, checksum)
     # A caller who has chosen the id may repeat the create once the name is free.
-    call = keys.idempotency(command.key_namespace, command.key) + command.fingerprint if tags_of(command.key) else b""
-    if call and (refusal := answers.earlier_answer(context, call)):
+    key, is_generated = keys.idempotency(command.key_namespace, command.key), bool(tags_of(command.key))
+    if is_generated and (refusal := answers.earlier_refusal(context, key, command.fingerprint)):
         raise refusal
     try:
         checked = check_create(context, command, replaced, removed)
     except NameTaken as error:
-        if call:
-            answers.record_taken_name(context, call, error)
+        if is_generated:
+            answers.record_taken_name(context, key, command.fingerprint, error)
         raise
     created = write_create(context, checked)
     known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged, checksum)

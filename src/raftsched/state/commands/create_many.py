@@ -122,7 +122,7 @@ class _Creation:
                 checksum = checksum_of(self._context, (one.job.payload,))
                 self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
         for one in [one for one in requests if one.name and one.key not in known]:
-            if refusal := answers.earlier_answer(self._context, one.key + one.fingerprint):
+            if refusal := answers.earlier_refusal(self._context, one.key, one.fingerprint):
                 self.results[one.position] = Rejected(refusal)
         if not (new := [one for one in requests if one.position not in self.results]):
             return
@@ -131,7 +131,7 @@ class _Creation:
         elif len(new) == 1:
             self.results[new[0].position] = checked
             if new[0].asked.id_tags:
-                answers.record_taken_name(self._context, new[0].key + new[0].fingerprint, checked.error)
+                answers.record_taken_name(self._context, new[0].key, new[0].fingerprint, checked.error)
         else:
             failing = [one for one in new if _may_conflict(one) and isinstance(self._check([one]), Rejected)]
             alone = {one.position: one for one in failing or new}

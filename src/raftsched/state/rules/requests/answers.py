@@ -56,13 +56,20 @@ def earlier_answer(context: ApplyContext, call: bytes) -> RaftschedError | None:
     return errors.OutcomeUnknown("A duplicate of this request was answered concurrently; retry to get its result.")
 
 
-def record_taken_name(context: ApplyContext, call: bytes, error: RaftschedError) -> None:
-    """Records the refusal of a create, if a late copy could otherwise bring back a job that is deleted meanwhile.
+def earlier_refusal(context: ApplyContext, key: bytes, fingerprint: bytes) -> RaftschedError | None:
+    """Returns what `record_taken_name` has recorded for the create with this idempotency key and fingerprint."""
+    return earlier_answer(context, _call_of_create(key, fingerprint))
 
-    Creates share commands, so they have no `Command.call`. `call` is the idempotency key and the fingerprint.
-    """
+
+def record_taken_name(context: ApplyContext, key: bytes, fingerprint: bytes, error: RaftschedError) -> None:
+    """Records the refusal of a create, if a late copy could otherwise bring back a job that is deleted meanwhile."""
     if isinstance(error, errors.NameTaken) and context.level >= levels.RECORDED_ANSWERS:
-        _record(context, call, call_error(error), "")
+        _record(context, _call_of_create(key, fingerprint), call_error(error), "")
+
+
+def _call_of_create(key: bytes, fingerprint: bytes) -> bytes:
+    """Creates share commands, so they have no `Command.call`. This takes its place."""
+    return key + fingerprint
 
 
 def call_error(error: RaftschedError) -> command_pb2.CallError:
