@@ -194,7 +194,8 @@ export class Channels {
       const isRefusal = response.reason === "UNAUTHENTICATED" || response.reason === "PERMISSION_DENIED";
       if (isRefusal && this.#dialer.token(true) !== token && performance.now() < deadlineMs) continue;
       // Nodes before 0.7.0 refuse the request id of a signal as an unknown field.
-      if (method.name === "SignalJob" && response.metadata.number === "7" && requestId !== undefined) {
+      const refusesId = Number(response.metadata.number) === SignalJobRequestSchema.field.requestId.number;
+      if (method.name === "SignalJob" && refusesId && requestId !== undefined) {
         const signalling = { ...fromBinary(SignalJobRequestSchema, encoded), requestId: undefined };
         [encoded, requestId] = [Buffer.from(toBinary(SignalJobRequestSchema, signalling)), undefined];
         continue;

@@ -353,7 +353,10 @@ class Run:
         return error if self.ending is None else self.ending
 
     async def _name_unhandled(self, calls: Calls, error: BaseException) -> set[str]:
-        """Applies rule J10, and returns the steps that it has named."""
+        """Tells the cluster which failed steps and children the handler's error comes from, for a retry to repeat.
+
+        Returns those steps. This is rule J10 of docs/journal-protocol.md.
+        """
         steps, spawns = self.failures.unhandled(error)
         if not self.is_strict:
             newest = self.journal.newest_steps.values()
