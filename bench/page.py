@@ -23,6 +23,7 @@ PAGES = (ROOT / "docs" / "benchmarks.md", ROOT / "README.md")
 _GENERATED = re.compile(r"^(<!-- generated: (\w+) -->\n).*?^(?=<!-- end -->)", re.MULTILINE | re.DOTALL)
 _SYSTEMS = ("raftsched", "asynq", "NATS JetStream")
 _OTHER_RUN = "†"
+_MIDNIGHT_TARGET_S = 60
 
 Json = Mapping[str, Any]
 BLOCKS: dict[str, Callable[[], str]] = {}
@@ -101,28 +102,42 @@ def registered(point: Json) -> int:
 
 @block
 def headline() -> str:
-    """Returns the README's figures: a table whose rows name their releases, because they come from separate runs."""
-    costs, burst = read("schedule_costs.json"), read("schedules.json")["systems"]["raftsched"]
+    """Returns the README's figures. Each row names its release and processor, because they come from separate runs."""
+    whole, costs, kills = read("day.json"), read("schedule_costs.json"), read("failover.json")
     elapsed_us = {row["call"]: row["cost"]["elapsed_us"] for row in costs["rows"]}
     alone, light = sent("send-alone")["raftsched"], sent("send-light")["raftsched"]
     alone_ms, light_ms = (middle(point["runs"], lambda run: run["send_ms"]["p50"]) for point in (alone, light))
-    kills = read("failover.json")
     resumed_ms = kills["first_dispatch_after_kill_ms"]
     one, three = read("midnight.json")["points"]
-    target_s = 60
-    missed = any(median(run["drain_s"] for run in point["runs"]) > target_s for point in (one, three))
+    normal, during = (whole["phases"][name]["late_s"] for name in ("normal", "midnight"))
+
+    def verdict(took_s: float) -> str:
+        return f"{'meets' if took_s <= _MIDNIGHT_TARGET_S else 'misses'} the target"
+
+    def drained(point: Json) -> str:
+        return f"{drain_s(point)}, which {verdict(median(run['drain_s'] for run in point['runs']))}"
+
     figures: list[tuple[str, str, list[Json]]] = [
+        (
+            f"The whole day on one node: {whole['jobs']:,} jobs, {whole['rate']:,} due each second, and the midnight",
+            f"At the normal rate, 99 % of the jobs start within {number(normal['p99'])} s; the target is 5 s for all. "
+            f"The midnight takes {whole['drain_s']:.0f} s, which **{verdict(whole['drain_s'])}**, and delays some "
+            f"other jobs by up to {number(during['max'])} s. Of {whole['ticks']:,} ticks, {whole['lost']} were lost "
+            f"and {whole['ran_twice']} ran twice.",
+            [whole],
+        ),
+        (
+            f"The midnight alone: {one['backlog']:,} of {registered(one):,} registered jobs, for {one['workers']} "
+            f"workers whose handlers take {one['handler_ms']:g} ms",
+            f"One node takes {drained(one)}. Three nodes take {drained(three)}.",
+            runs_of([one, three]),
+        ),
         (
             f"{costs['count']:,} schedules on one node",
             f"Importing them takes {number(elapsed_us['import'] * costs['count'] / 1e6)} s. Editing one takes "
             f"{number(elapsed_us['edit'] / 1e3)} ms, and listing one user's takes "
             f"{number(elapsed_us['list'] / 1e3)} ms.",
             [costs],
-        ),
-        (
-            f"{burst['registered']:,} schedules due at the same instant, on one node",
-            f"The last handler starts {number(burst['late_s']['max'])} s after the due time.",
-            [burst],
         ),
         (
             "Sending a job to one node",
@@ -137,21 +152,14 @@ def headline() -> str:
             "twice.",
             [kills],
         ),
-        (
-            f"The *midnight*: {one['backlog']:,} of {registered(one):,} registered jobs due in one second, for "
-            f"{one['workers']} workers whose handlers take {one['handler_ms']:g} ms",
-            f"One node drains them in {drain_s(one)}, and three nodes in {drain_s(three)}. The target of {target_s} s "
-            f"is {'missed' if missed else 'met'}.",
-            runs_of([one, three]),
-        ),
     ]
-    rows = [
-        f"| {load} | {result} | {', '.join(sorted({run['version'] for run in runs}))} |\n"
-        for load, result, runs in figures
-    ]
-    machines = {"{cores} cores ({processor})".format(**run["machine"]) for *_, runs in figures for run in runs}
-    setting = wrapped(f"All nodes, workers and senders shared one machine with {' or '.join(sorted(machines))}.")
-    return f"{setting}\n| Load | Result | Measured on |\n|---|---|---|\n{''.join(rows)}"
+
+    def measured_on(runs: list[Json]) -> str:
+        places = {"{}, {cores} cores of {processor}".format(run["version"], **run["machine"]) for run in runs}
+        return "; ".join(sorted(places))
+
+    rows = [f"| {load} | {result} | {measured_on(runs)} |\n" for load, result, runs in figures]
+    return f"| Load | Result | Measured on |\n|---|---|---|\n{''.join(rows)}"
 
 
 @block
