@@ -28,7 +28,7 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.sees(f"no mailbox for {name}", "worker-1", first["token"], second["token"], within=visitor.card("Attempts"))
     visitor.check_accessibility()
 
-    expect(visitor.main.get_by_role("button", name="Replay from its progress")).to_have_count(0)
+    expect(visitor.main.get_by_role("button", name="Continue from its progress")).to_have_count(0)
     visitor.press("Replay")
     visitor.sees("Started byReplay")
     replay = shop.get(f"executions/{run}")["replayed_as"]
@@ -54,7 +54,7 @@ def test_a_dead_letter_is_replayed_from_its_progress(visitor: Visitor, shop: Sho
     # A plain replay starts from the beginning, and so fails again.
     visitor.press("Replay")
     visitor.sees("Started byReplay")
-    visitor.press("Replay from its progress")
+    visitor.press("Continue from its progress")
     visitor.sees('"resumed_at": 60', within=visitor.card("Result"))
 
 
@@ -204,7 +204,7 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
         visitor.main.get_by_role("article").filter(has_text=cause).get_by_text(verb, exact=True).click()
         visitor.sees(f"Found {found}", within=visitor.dialog)
         if verb == "Replay":
-            visitor.dialog.get_by_label("Start from").select_option(label="The last progress")
+            visitor.dialog.get_by_label("How to replay").select_option(label="Continue from the last progress")
         visitor.confirm(f"{verb} them")
     until(lambda: all(shop.get(f"executions/{run}")["replayed_as"] for run in full), "both are replayed")
     until(lambda: shop.get(f"executions/{other}")["discarded"], "the other is discarded")
@@ -382,7 +382,7 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
     visitor.fill("Value", f'{{"order": {LARGE}}}')
     visitor.confirm("Send")
     visitor.main.get_by_role("link", name=f"Child of job {parent}").click()
-    visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Journal"))
+    visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Steps"))
     visitor.sees("may have lost or repeated work")
     _, failed, approved = shop.get(f"executions/{run}/children?with_results=true")["items"]
     assert approved["result"] == {"order": LARGE}

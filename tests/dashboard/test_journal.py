@@ -31,12 +31,12 @@ def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, na
     visitor.press("Replay")
     expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
     visitor.sees("gets the same value", within=visitor.dialog)
-    visitor.dialog.get_by_label("Begin at").select_option("@0")
+    visitor.dialog.get_by_label("How to replay").select_option("@0")
     visitor.sees("can run again", "reserve", "are not undone", within=visitor.dialog)
     visitor.press("Close", visitor.dialog)
 
     visitor.press("Replay")
-    visitor.press("Begin at amount", visitor.dialog)
+    visitor.press("Go back to amount", visitor.dialog)
     visitor.sees("No finished step runs again", "Send it again", within=visitor.dialog)
     visitor.check_accessibility()
     visitor.confirm("Replay")
@@ -50,23 +50,23 @@ def test_a_sleep_is_shown_with_its_end_and_offers_no_signal(visitor: Visitor, sh
     for view in (f"jobs?q={name}", f"runs/{run}"):
         visitor.open(shop.url, view)
         visitor.sees("Sleeping")
-    visitor.sees("0. Sleep", "Sleep before retrying parse", "Ends on", within=visitor.card("Journal"))
+    visitor.sees("0. Sleep", "Sleep before retrying parse", "Ends on", within=visitor.card("Steps"))
     visitor.sees("Sleeps until", within=visitor.card("Details"))
     expect(visitor.main).not_to_contain_text(re.compile(r"(Send|Awaits|the) signal|raftsched\.sleep|imes out"))
     visitor.open(shop.url, f"jobs/{job}")
     visitor.sees("Retry now")
     expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
     visitor.press("Retry now")
-    visitor.sees("4. Sleep before retrying parse", within=visitor.card("Journal"))
+    visitor.sees("4. Sleep before retrying parse", within=visitor.card("Steps"))
     visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 
 
-def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_a_journal_is_explored_and_its_flow_started_over(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, "orders.checkout", payload={"items": 36})
     run = shop.run_of(job, "SNOOZED")
     visitor.open(shop.url, f"runs/{run}")
-    journal = visitor.card("Journal")
+    journal = visitor.card("Steps")
     rows = journal.get_by_role("listitem")
     for title, *texts in (
         ("Wait for “paid” or “cancelled”", "Waiting", "Times out"),
@@ -76,11 +76,11 @@ def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop,
         ("warehouse.step", "Dead letter", "Handled", "column weight is missing"),
     ):
         visitor.sees(*texts, within=rows.filter(has_text=title))
-    journal.get_by_role("button", name=re.compile("Journal of job")).click()
-    visitor.sees("Wait for “approved”", "And 3 more", "22 of 42 entries", within=journal)
+    journal.get_by_role("button", name=re.compile("Steps of job")).click()
+    visitor.sees("Wait for “approved”", "And 3 more", "22 of 42 rows", within=journal)
     visitor.sees("Waited", "Awaits signal", within=visitor.card("Attempts"))
     visitor.check_accessibility()
-    visitor.press("Children of entry 38")
+    visitor.press("Children of row 38")
     expect(journal).not_to_contain_text("mail.send")
     journal.get_by_role("link", name="Earlier").click()
     visitor.sees("Step reserve-0", within=rows.first)
@@ -88,8 +88,11 @@ def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop,
     visitor.press("Send signal")
     visitor.dialog.get_by_label("Signal").select_option("cancelled")
     visitor.confirm("Send")
-    visitor.press("Replay afresh")
-    visitor.confirm("Yes, replay")
+    visitor.press("Replay")
+    visitor.sees("Continue where it failed", within=visitor.dialog)
+    visitor.dialog.get_by_label("How to replay").select_option(label="Start over")
+    visitor.sees("All steps and children run again", within=visitor.dialog)
+    visitor.confirm("Replay")
     replay = shop.get(f"executions/{run}")["replayed_as"]
     until(lambda: shop.get(f"executions/{replay}")["status"] == "DEAD_LETTER", "the replay has failed too")
     old, new = (shop.get(f"executions/{one}/children?failed_only=true")["items"][0] for one in (run, replay))

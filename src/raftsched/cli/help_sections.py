@@ -6,14 +6,18 @@ import click
 
 from raftsched.model.job_settings import Topic
 
-# The help headings of options that are not a TopicOption. Such an option goes under the first heading that lists a
-# prefix of its flag: "payload" also covers --payload-file.
+_COMMON, _OTHER, _CONNECTION = "Common options", "Other options", "Connection and output"
+# The options of each heading, in their order. A TopicOption that is not named here follows them, under its topic.
 _FLAGS = {
-    Topic.SCHEDULE: "run-at cron every start end exclude gap fold calendar tz depends-on rule",
-    Topic.PAYLOAD: "payload content-type",
-    Topic.QUEUEING: "key if-waiting if-running max-delay",
+    _COMMON: "name run-at cron every tz payload queue max-attempts run-timeout wait",
+    Topic.SCHEDULE: "start end exclude calendar gap fold",
+    Topic.PAYLOAD: "payload-file content-type",
+    Topic.JOB_KEYS: "key if-waiting if-running max-delay",
+    Topic.DEPENDENCIES: "depends-on rule",
+    _CONNECTION: "node timeout json help",
 }
-_GENERAL = "Options"
+_HEADINGS = {f"--{flag}": heading for heading, flags in _FLAGS.items() for flag in flags.split()}
+_RANKS = {flag: rank for rank, flag in enumerate(_HEADINGS)}
 
 
 class TopicOption(click.Option):
@@ -28,17 +32,17 @@ class JobCommand(click.Command):
     """A command that takes a job's settings as options, and lists them by topic in its help."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        sections: dict[str, list[tuple[str, str]]] = {title: [] for title in (_GENERAL, *Topic)}
-        for option in self.get_params(ctx):
-            if isinstance(option, click.Option) and (record := option.get_help_record(ctx)):
-                sections[_section_of(option)].append(record)
+        sections: dict[str, list[tuple[str, str]]] = {title: [] for title in (_COMMON, *Topic, _OTHER, _CONNECTION)}
+        options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
+        for option in sorted(options, key=lambda one: _RANKS.get(_flag_of(one), len(_RANKS))):
+            if record := option.get_help_record(ctx):
+                topic = option.topic if isinstance(option, TopicOption) else _OTHER
+                sections[_HEADINGS.get(_flag_of(option), topic)].append(record)
         for title, records in sections.items():
-            with formatter.section(title):
-                formatter.write_dl(records)
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
 
 
-def _section_of(option: click.Option) -> str:
-    if isinstance(option, TopicOption):
-        return option.topic
-    flag = option.opts[0].lstrip("-")
-    return next((topic for topic, starts in _FLAGS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
+def _flag_of(option: click.Option) -> str:
+    return max(option.opts, key=len)

@@ -29,12 +29,13 @@ def dead_letter() -> None:
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @click.option("--keep-progress", is_flag=True, help="Continue from the last progress of each dead letter.")
-@click.option("--afresh", is_flag=True, help="Start with an empty journal, so that all steps and spawns happen again.")
+@click.option("--afresh", is_flag=True, help="Start over: run all steps and children again, even finished ones.")
 @click.option(
     "--from",
     "from_entry",
-    metavar="ENTRY",
-    help="Begin at this step, at the wait for this signal, or at a position in the journal, such as @3.",
+    metavar="STEP",
+    help="Go back to this step, to the wait for this signal, or to a position such as @3, and continue from there. "
+    "`raftsched execution journal` shows the positions.",
 )
 @connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
 def replay(
@@ -54,11 +55,12 @@ def replay(
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
     twice.
 
-    A handler with steps, children or waits continues its journal, and repeats only the failures that it has not
-    handled. With --afresh, or after a change of the payload, it starts over, and its unfinished children are cancelled.
+    A flow, which is a handler with steps, children or waits, can continue or start over. By default, it continues where
+    it failed: it repeats no finished step, and no failure that it has handled. With --afresh, or after a change of the
+    payload, it starts over: all steps run again, and its unfinished children are cancelled.
 
-    With --from, one dead letter's replay forgets that entry of the journal and all later ones. The command first lists
-    the finished steps among them, which can run again, and asks for confirmation. A replay from a wait also forgets the
+    With --from, one flow goes back to an earlier step or wait, and forgets what it has done from there on. The command
+    first lists the finished steps that can run again, and asks for confirmation. Going back to a wait also forgets the
     signal which that wait has returned, so send it again afterwards. With ids, --dry-run only shows all this.
 
     Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
@@ -80,7 +82,7 @@ def replay(
       raftsched dead-letter replay --handler mail.send --since 12h --yes --wait
     """
     if from_entry is not None and (not from_entry or len(execution_ids) > 1 or afresh or keep_progress):
-        raise click.UsageError("--from takes an entry of one dead letter, and excludes --afresh and --keep-progress")
+        raise click.UsageError("--from takes a step of one dead letter, and excludes --afresh and --keep-progress")
     if dry_run and afresh:
         raise click.UsageError("--afresh repeats every step, so --dry-run has nothing to show")
     refused: dict[int, str] = {}

@@ -47,21 +47,21 @@ def job() -> None:
     type=JOB,
     multiple=True,
     metavar="JOB",
-    help="Run after the upstream job with this id or name has finished; repeat for several.",
+    help="Run after the job with this id or name has finished; repeat for several.",
 )
 @click.option(
     "--rule",
     type=enum_choice(DependencyRule),
-    help="Required outcome of the jobs in --depends-on.  [default: all_success]",
+    help="How the jobs in --depends-on must end for this job to run.  [default: all_success]",
 )
-@click.option("--payload", metavar="TEXT", help="Payload that the handler receives unchanged.")
+@click.option("--payload", metavar="TEXT", help="Input for the handler, such as JSON. It is passed on unchanged.")
 @click.option(
     "--payload-file",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
     help="File with the payload; - reads standard input.",
 )
-@click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload.")
+@click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload, such as application/json.")
 @namespace_option
 @click.option("--name", type=NON_EMPTY, help="Name of the job; unique among the unfinished jobs of its namespace.")
 @click.option(

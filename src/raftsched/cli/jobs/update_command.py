@@ -95,7 +95,7 @@ def update(
     the time zone, calendars, exclusions, start and end. An option that can be repeated, such as --label or --calendar,
     replaces its whole list. --unset resets a setting to its default.
 
-    A tick that is already due fires once under the old settings, and executions in progress keep their settings.
+    A run that is already due still uses the old settings, and executions in progress keep their settings.
 
     Without JOB, --name selects the job. With JOB, --name renames it.
 

@@ -33,12 +33,12 @@ EXCLUDE = click.option(
     help="Exclude the times of this cron expression; repeat for several.",
 )
 GAP = click.option(
-    "--gap", type=Keyword(GAPS), help="Policy for a fixed time that a daylight saving change skips.  [default: shift]"
+    "--gap", type=Keyword(GAPS), help="What to do if a daylight saving change skips a run's time.  [default: shift]"
 )
 FOLD = click.option(
     "--fold",
     type=Keyword(FOLDS),
-    help="Policy for a fixed time that a daylight saving change repeats.  [default: first]",
+    help="When to run if a daylight saving change repeats a run's time.  [default: first]",
 )
 
 # The options that `schedule_fields` reads.
@@ -48,15 +48,15 @@ schedule_options = option_group(
         multiple=True,
         callback=checked_expressions,
         metavar="EXPRESSION",
-        help="Run at each tick: five fields, or six with seconds first; repeat for several.",
+        help="Run on this cron schedule: five fields, or six with seconds first; repeat for several.",
     ),
     click.option("--every", type=DURATION, metavar="DURATION", help="Run at this interval, counted from --start."),
     click.option(
         "--start",
         metavar="TIME",
-        help="Exclude ticks before this time. With --every, intervals count from it.  [default: now]",
+        help="Begin the schedule at this time. With --every, intervals count from it.  [default: now]",
     ),
-    click.option("--end", metavar="TIME", help="Exclude ticks at or after this time."),
+    click.option("--end", metavar="TIME", help="End the schedule just before this time."),
     EXCLUDE,
     GAP,
     FOLD,

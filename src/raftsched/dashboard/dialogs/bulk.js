@@ -19,15 +19,21 @@ import { noteField } from "./pause.js";
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
-export const AFRESH =
-  "The journal starts empty, so steps and children that have succeeded run again. Unfinished children are cancelled.";
+export const STARTS_OVER =
+  "All steps and children run again, even those that have succeeded. Unfinished children are cancelled.";
 // Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
 const PAYLOAD_SEARCH_MS = 600_000;
 const SHOWN_MATCHES = 10;
 const STARTS = {
-  "": "The beginning, keeping the journal",
-  progress: "The last progress",
-  afresh: "The beginning, afresh",
+  "": "Continue: skip finished steps",
+  progress: "Continue from the last progress",
+  afresh: "Start over: run all steps again",
+};
+/** @type {Record<string, string>} */
+const STARTS_HINTS = {
+  "": "A job without steps runs from its beginning.",
+  progress: "Each handler also gets the progress that it last reported.",
+  afresh: STARTS_OVER,
 };
 
 const KINDS = {
@@ -116,7 +122,7 @@ async function openBulkDialog(kind, selection, about) {
       }),
     kind === "PAUSE_JOBS" && noteField(form),
     kind === "REPLAY_DEAD_LETTERS" &&
-      field("Start from", form, "start", { choices: STARTS, hint: form.start === "afresh" ? AFRESH : undefined }),
+      field("How to replay", form, "start", { choices: STARTS, hint: STARTS_HINTS[form.start] }),
   ];
   const startsJobs = kind === "REPLAY_DEAD_LETTERS" || kind === "RESUME_JOBS";
   const workMs = startsJobs && (wanted?.text || wanted?.arguments) ? PAYLOAD_SEARCH_MS : 0;

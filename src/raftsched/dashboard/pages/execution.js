@@ -2,8 +2,7 @@
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
-import { AFRESH } from "../dialogs/bulk.js";
-import { confirmationDialog, irreversibleAction } from "../dialogs/final.js";
+import { irreversibleAction } from "../dialogs/final.js";
 import { isReplayable, replay, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
@@ -20,7 +19,6 @@ import { progress } from "../panels/progress.js";
 import { isWaiting, retryExecution } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
-import { openDialog } from "../ui/dialog.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { executionLink, graphLink, jobLink, queueLink } from "../ui/names.js";
@@ -126,12 +124,7 @@ function actions(run, job) {
     isUnresolved && replayAction(run),
     isUnresolved &&
       run.progress &&
-      action("Replay from its progress", "ReplayDeadLetters", () => replay(run, { keep_progress: true })),
-    isUnresolved &&
-      run.journal &&
-      action("Replay afresh", "ReplayDeadLetters", () =>
-        openDialog(confirmationDialog("Replay", `${name} afresh`, AFRESH, () => replay(run, { afresh: true }))),
-      ),
+      action("Continue from its progress", "ReplayDeadLetters", () => replay(run, { keep_progress: true })),
     job &&
       job.status !== "CANCELLED" &&
       !job.parent &&

@@ -26,7 +26,7 @@ export function limitsPage() {
       actions: action("Set a limit", "PutLimit", () => openLimitDialog(), { variant: "primary" }),
     }),
     sheet(
-      paged(reading, empty("No limits", "Executions start as fast as workers lease them."), (limits) =>
+      paged(reading, empty("No limits", "Executions start as fast as workers take them."), (limits) =>
         table(limits, ({ scope, name }) => `${scope} ${name}`, [
           [
             "Limit",

@@ -13,7 +13,7 @@ import { appearance, badge, executionStatus } from "../ui/status.js";
 /** @param {Api.Execution} run */
 export function attempts(run) {
   const all = run.attempts;
-  if (!all.length) return card("Attempts", undefined, empty("No worker has leased this execution"));
+  if (!all.length) return card("Attempts", undefined, empty("No worker has taken this execution"));
   const spans = all.map(({ lease_time, start_time, end_time }) => {
     const endMs = ms(end_time ?? run.end_time ?? now());
     return [ms(start_time ?? lease_time ?? endMs), endMs];

@@ -38,7 +38,7 @@ export function journalCard(run) {
   const chosen = Number.parseInt(route().query.entry ?? "", 10);
   const start = chosen >= 0 && chosen < total ? chosen : newestStart(total, ENTRIES_SHOWN);
   return card(
-    "Journal",
+    "Steps",
     !!run.children?.total && [
       link("All children", "jobs", { parent: run.job_id ?? "" }),
       h("span", {}, countsText(run.children)),
@@ -67,8 +67,8 @@ function pager(start, total) {
   const to = (text, entry) => h("a", { href: hrefWith({ entry: entry?.toString() }) }, text);
   return h(
     "nav.row.links",
-    { "aria-label": "Pages of the journal" },
-    h("span.muted", {}, `${end - start} of ${count(total)} entries`),
+    { "aria-label": "Pages of the steps" },
+    h("span.muted", {}, `${end - start} of ${count(total)} rows`),
     start > 0 && [to("First", 0), to("Earlier", Math.max(0, start - ENTRIES_SHOWN))],
     end < total && [to("Later", end), to("Newest")],
   );
@@ -82,7 +82,7 @@ function entryRows(run, entries, depth) {
   const open = spawns.toSorted((one, other) => urgency(one) - urgency(other)).slice(-SPAWNS_OPEN);
   return entries.flatMap((entry) => {
     const row = entryRow(run, entry, depth);
-    if (spawns.includes(entry)) row.branch = branch(row, `Children of entry ${entry.position}`, open.includes(entry));
+    if (spawns.includes(entry)) row.branch = branch(row, `Children of row ${entry.position}`, open.includes(entry));
     return [row, ...(row.branch?.isOpen ? childRows(run, entry, row) : [])];
   });
 }
@@ -188,12 +188,12 @@ function childTree(child, depth) {
     start: child.fire_time,
     end: status === "ACTIVE" ? now() : child.end_time,
   };
-  if (child.journal?.entries) row.branch = branch(row, `Journal of job ${job_id}`, false);
+  if (child.journal?.entries) row.branch = branch(row, `Steps of job ${job_id}`, false);
   if (!row.branch?.isOpen) return [row];
   const start = newestStart(child.journal?.entries ?? 0, ENTRIES_OF_CHILD);
   const below = loadedRows(read("GET /api/executions/{execution_id}", { execution_id }), row, (run) =>
     loadedRows(readEntries(run, start, ENTRIES_OF_CHILD), row, ({ items }) => [
-      ...(start ? note(row, link(`${count(start)} earlier entries`, `runs/${execution_id}`)) : []),
+      ...(start ? note(row, link(`${count(start)} earlier rows`, `runs/${execution_id}`)) : []),
       ...entryRows(run, items, depth + 1),
     ]),
   );

@@ -27,7 +27,7 @@ export function queueSwitch({ name, pause }) {
   if (pause)
     return action("Resume", "ResumeQueue", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
   const effect =
-    "Workers lease nothing more from this queue. Its jobs still fire, and executions in progress continue.";
+    "Workers take nothing more from this queue. Its jobs still become due, and executions in progress continue.";
   return action(
     "Pause",
     "PauseQueue",

@@ -64,7 +64,7 @@ const SKIP_REASONS = {
   CATCH_UP: "The time was missed, and the catch-up policy skipped it",
   CANCELLED: "The job was cancelled",
   PAUSED: "The job was paused",
-  START_DEADLINE: "No worker leased it before its start deadline",
+  START_DEADLINE: "No worker took it before its start deadline",
   CALENDAR: "A calendar excludes this time",
   UPDATED: "The schedule was changed",
   UPSTREAM: "Its upstreams did not meet the dependency rule",
