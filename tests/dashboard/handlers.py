@@ -3,7 +3,7 @@
 import asyncio
 import os
 
-from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Worker
+from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Snooze, Worker
 from raftsched.client.messages.failure_reports import Report, ReportedFailure
 from raftsched.model.celery_tasks import retry_message
 
@@ -73,6 +73,11 @@ async def fulfil(context: Context) -> None:
 @app.handler("orders.approve")
 async def approve(context: Context) -> object:
     return await context.await_(signal="approved", timeout=3600)
+
+
+@app.handler("orders.poll")
+async def poll(_context: Context) -> None:
+    raise Snooze(3600)
 
 
 @app.handler("orders.refund", strict=True)

@@ -23,6 +23,30 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
     shop.call("POST", f"jobs/{job}:delete")
 
 
+def test_the_overview_counts_and_lists_waiting_flows(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.wait_for_highest_level()
+    others = shop.get("load")["waiting_flows"]
+    jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "remind", "poll")]
+    for job in jobs:
+        shop.run_of(job, "SNOOZED")
+    visitor.open(shop.url)
+    figure = visitor.main.get_by_role("link", name="Flows waiting")
+    expect(figure.locator("strong")).to_have_text(str(others + 2))
+    visitor.check_accessibility()
+    figure.click()
+    visitor.sees(f"{name}-approve", "Awaits signal", f"{name}-remind", "Sleeping")
+    expect(visitor.main.locator("tbody tr")).to_have_count(others + 2)
+    expect(visitor.main).not_to_contain_text(re.compile(f"{name}-poll|Cancel all"))
+
+    visitor.open(shop.url)
+    for job in jobs[:2]:
+        shop.call("POST", f"jobs/{job}:delete")
+    visitor.sees("Dead letters")
+    expect(figure.locator("strong")).to_have_text([str(others)] if others else [])
+    visitor.leave()
+    shop.call("POST", f"jobs/{jobs[2]}:delete")
+
+
 def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, "orders.refund")
     shop.call("POST", f"jobs/{job}:signal", signal="amount", value="ten")
@@ -72,7 +96,7 @@ def test_a_journal_is_explored_and_its_flow_started_over(visitor: Visitor, shop:
         ("Wait for “paid” or “cancelled”", "Waiting", "Times out"),
         ("Step charge", "Handled", r"<b>card</b> \x1b[31mdeclined"),
         ("Step <i>invoice</i>", str(2**63 + 1)),
-        ("Spawn parcels", "9 of 9 ended; 1 failed"),
+        ("Children parcels", "9 of 9 ended; 1 failed"),
         ("warehouse.step", "Dead letter", "Handled", "column weight is missing"),
     ):
         visitor.sees(*texts, within=rows.filter(has_text=title))

@@ -1393,8 +1393,10 @@ type ListExecutionsRequest struct {
 	Filter    *ExecutionFilter `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Sets Execution.payload_preview. Since 0.5.0.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Lists only the flows that wait for a signal, a sleep or children: the executions with Execution.waiting. Since 1.0.0.
+	WaitingFlows  bool `protobuf:"varint,31,opt,name=waiting_flows,json=waitingFlows,proto3" json:"waiting_flows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListExecutionsRequest) Reset() {
@@ -1465,6 +1467,13 @@ func (x *ListExecutionsRequest) GetFilter() *ExecutionFilter {
 func (x *ListExecutionsRequest) GetPayloadPreviews() bool {
 	if x != nil {
 		return x.PayloadPreviews
+	}
+	return false
+}
+
+func (x *ListExecutionsRequest) GetWaitingFlows() bool {
+	if x != nil {
+		return x.WaitingFlows
 	}
 	return false
 }
@@ -4075,7 +4084,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\apayload\x18\x03 \x01(\fH\x00R\apayload\x88\x01\x01\x12!\n" +
 	"\fcontent_type\x18\x04 \x01(\tR\vcontentTypeB\n" +
 	"\n" +
-	"\b_payload\"\xfb\x01\n" +
+	"\b_payload\"\xa0\x02\n" +
 	"\x15ListExecutionsRequest\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -4084,7 +4093,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x125\n" +
 	"\x06filter\x18\n" +
 	" \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\x12)\n" +
-	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xc9\x01\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\x12#\n" +
+	"\rwaiting_flows\x18\x1f \x01(\bR\fwaitingFlows\"\xc9\x01\n" +
 	"\x16ListExecutionsResponse\x127\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x17.raftsched.v1.ExecutionR\n" +

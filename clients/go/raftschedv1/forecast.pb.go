@@ -90,12 +90,17 @@ type GetLoadResponse struct {
 	// True if there were too many jobs to read, so that `minutes` and `overdue` are scaled up from a sample.
 	Estimated bool `protobuf:"varint,5,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	// Exact and current sums over all queues; see QueueStatus. These rates cover only the last 5 to 10 seconds.
-	Ready         uint64      `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`
-	Running       uint64      `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
-	Rates         *QueueRates `protobuf:"bytes,8,opt,name=rates,proto3" json:"rates,omitempty"`
-	Index         uint64      `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ready   uint64      `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`
+	Running uint64      `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
+	Rates   *QueueRates `protobuf:"bytes,8,opt,name=rates,proto3" json:"rates,omitempty"`
+	Index   uint64      `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
+	// The flows that wait for a signal, a sleep or children, as ListExecutions lists them with `waiting_flows`. The node
+	// examines at most 1,000 waits. Since 1.0.0.
+	WaitingFlows uint64 `protobuf:"varint,10,opt,name=waiting_flows,json=waitingFlows,proto3" json:"waiting_flows,omitempty"`
+	// True if there were more waits than that, so that `waiting_flows` is a lower bound. Since 1.0.0.
+	MoreWaitingFlows bool `protobuf:"varint,11,opt,name=more_waiting_flows,json=moreWaitingFlows,proto3" json:"more_waiting_flows,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetLoadResponse) Reset() {
@@ -189,6 +194,20 @@ func (x *GetLoadResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *GetLoadResponse) GetWaitingFlows() uint64 {
+	if x != nil {
+		return x.WaitingFlows
+	}
+	return 0
+}
+
+func (x *GetLoadResponse) GetMoreWaitingFlows() bool {
+	if x != nil {
+		return x.MoreWaitingFlows
+	}
+	return false
 }
 
 type LoadMinute struct {
@@ -798,7 +817,7 @@ const file_raftsched_v1_forecast_proto_rawDesc = "" +
 	"\x1braftsched/v1/forecast.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\x1a\x18raftsched/v1/queue.proto\"Y\n" +
 	"\x0eGetLoadRequest\x12\x18\n" +
 	"\aminutes\x18\x01 \x01(\rR\aminutes\x12-\n" +
-	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xfa\x02\n" +
+	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xcd\x03\n" +
 	"\x0fGetLoadResponse\x129\n" +
 	"\n" +
 	"count_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tcountTime\x122\n" +
@@ -809,7 +828,10 @@ const file_raftsched_v1_forecast_proto_rawDesc = "" +
 	"\x05ready\x18\x06 \x01(\x04R\x05ready\x12\x18\n" +
 	"\arunning\x18\a \x01(\x04R\arunning\x12.\n" +
 	"\x05rates\x18\b \x01(\v2\x18.raftsched.v1.QueueRatesR\x05rates\x12\x14\n" +
-	"\x05index\x18\t \x01(\x04R\x05index\"Y\n" +
+	"\x05index\x18\t \x01(\x04R\x05index\x12#\n" +
+	"\rwaiting_flows\x18\n" +
+	" \x01(\x04R\fwaitingFlows\x12,\n" +
+	"\x12more_waiting_flows\x18\v \x01(\bR\x10moreWaitingFlows\"Y\n" +
 	"\n" +
 	"LoadMinute\x129\n" +
 	"\n" +

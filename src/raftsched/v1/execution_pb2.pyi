@@ -311,20 +311,22 @@ class GetExecutionResponse(_message.Message):
     def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., index: _Optional[int] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ...) -> None: ...
 
 class ListExecutionsRequest(_message.Message):
-    __slots__ = ("job_id", "page_size", "page_token", "read", "filter", "payload_previews")
+    __slots__ = ("job_id", "page_size", "page_token", "read", "filter", "payload_previews", "waiting_flows")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_PREVIEWS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FLOWS_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
     filter: ExecutionFilter
     payload_previews: bool
-    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., payload_previews: bool = ...) -> None: ...
+    waiting_flows: bool
+    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., payload_previews: bool = ..., waiting_flows: bool = ...) -> None: ...
 
 class ListExecutionsResponse(_message.Message):
     __slots__ = ("executions", "next_page_token", "index", "progress")

@@ -82,6 +82,7 @@ COMMENTS = {
     'raftsched.v1.ListExecutionsRequest.job_id': '0 for the executions of all jobs. `filter` must then be present, even if it is empty.',
     'raftsched.v1.ListExecutionsRequest.page_size': '1–1,000; 100 when 0.',
     'raftsched.v1.ListExecutionsRequest.payload_previews': 'Sets Execution.payload_preview. Since 0.5.0.',
+    'raftsched.v1.ListExecutionsRequest.waiting_flows': 'Lists only the flows that wait for a signal, a sleep or children: the executions with Execution.waiting. Since 1.0.0.',
     'raftsched.v1.SkipReason': 'Why an occurrence did not run.',
     'raftsched.v1.SkipReason.SKIP_REASON_OVERLAP': "The job's overlap policy skipped the occurrence.",
     'raftsched.v1.SkipReason.SKIP_REASON_CATCH_UP': "The job's catch-up policy skipped the occurrence.",

@@ -28,7 +28,7 @@ from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 from raftsched.v1 import queue_pb2 as raftsched_dot_v1_dot_queue__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/forecast.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\x1a\x18raftsched/v1/queue.proto\"J\n\x0eGetLoadRequest\x12\x0f\n\x07minutes\x18\x01 \x01(\r\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xa1\x02\n\x0fGetLoadResponse\x12.\n\ncount_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12)\n\x07minutes\x18\x02 \x03(\x0b\x32\x18.raftsched.v1.LoadMinute\x12\x0f\n\x07overdue\x18\x03 \x01(\x04\x12\x37\n\x13oldest_overdue_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x11\n\testimated\x18\x05 \x01(\x08\x12\r\n\x05ready\x18\x06 \x01(\x04\x12\x0f\n\x07running\x18\x07 \x01(\x04\x12\'\n\x05rates\x18\x08 \x01(\x0b\x32\x18.raftsched.v1.QueueRates\x12\r\n\x05index\x18\t \x01(\x04\"I\n\nLoadMinute\x12.\n\nstart_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0b\n\x03\x64ue\x18\x02 \x01(\x04\"w\n\x17ListClockChangesRequest\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"n\n\x18ListClockChangesResponse\x12*\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x19.raftsched.v1.ClockChange\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"\xc2\x01\n\x0b\x43lockChange\x12\x11\n\ttime_zone\x18\x01 \x01(\t\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12(\n\x05shift\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0c\n\x04note\x18\x04 \x01(\t\x12\x0c\n\x04jobs\x18\x05 \x01(\x04\x12\x30\n\x08\x61\x66\x66\x65\x63ted\x18\x06 \x03(\x0b\x32\x1e.raftsched.v1.AffectedSchedule\"s\n\x10\x41\x66\x66\x65\x63tedSchedule\x12\x12\n\nexpression\x18\x01 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x0c\n\x04jobs\x18\x03 \x01(\x04\x12(\n\x04mark\x18\x04 \x01(\x0b\x32\x1a.raftsched.v1.ScheduleMark\"\xe1\x01\n\x17\x43ompareSchedulesRequest\x12\x10\n\x06job_id\x18\x01 \x01(\x04H\x00\x12)\n\x08job_name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobNameH\x00\x12$\n\x07old_job\x18\x03 \x01(\x0b\x32\x11.raftsched.v1.JobH\x00\x12\"\n\x07new_job\x18\x04 \x01(\x0b\x32\x11.raftsched.v1.Job\x12)\n\x05\x61\x66ter\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x63ount\x18\x06 \x01(\rB\x05\n\x03old\"\xcc\x01\n\x18\x43ompareSchedulesResponse\x12)\n\x05ticks\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.ComparedTick\x12:\n\x0bold_preview\x18\x02 \x01(\x0b\x32%.raftsched.v1.PreviewScheduleResponse\x12:\n\x0bnew_preview\x18\x03 \x01(\x0b\x32%.raftsched.v1.PreviewScheduleResponse\x12\r\n\x05index\x18\x04 \x01(\x04\"X\n\x0c\x43omparedTick\x12(\n\x04time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0e\n\x06in_old\x18\x02 \x01(\x08\x12\x0e\n\x06in_new\x18\x03 \x01(\x08\x32\x9f\x02\n\x0f\x46orecastService\x12\x46\n\x07GetLoad\x12\x1c.raftsched.v1.GetLoadRequest\x1a\x1d.raftsched.v1.GetLoadResponse\x12\x61\n\x10ListClockChanges\x12%.raftsched.v1.ListClockChangesRequest\x1a&.raftsched.v1.ListClockChangesResponse\x12\x61\n\x10\x43ompareSchedules\x12%.raftsched.v1.CompareSchedulesRequest\x1a&.raftsched.v1.CompareSchedulesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/forecast.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\x1a\x18raftsched/v1/queue.proto\"J\n\x0eGetLoadRequest\x12\x0f\n\x07minutes\x18\x01 \x01(\r\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xd4\x02\n\x0fGetLoadResponse\x12.\n\ncount_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12)\n\x07minutes\x18\x02 \x03(\x0b\x32\x18.raftsched.v1.LoadMinute\x12\x0f\n\x07overdue\x18\x03 \x01(\x04\x12\x37\n\x13oldest_overdue_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x11\n\testimated\x18\x05 \x01(\x08\x12\r\n\x05ready\x18\x06 \x01(\x04\x12\x0f\n\x07running\x18\x07 \x01(\x04\x12\'\n\x05rates\x18\x08 \x01(\x0b\x32\x18.raftsched.v1.QueueRates\x12\r\n\x05index\x18\t \x01(\x04\x12\x15\n\rwaiting_flows\x18\n \x01(\x04\x12\x1a\n\x12more_waiting_flows\x18\x0b \x01(\x08\"I\n\nLoadMinute\x12.\n\nstart_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0b\n\x03\x64ue\x18\x02 \x01(\x04\"w\n\x17ListClockChangesRequest\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"n\n\x18ListClockChangesResponse\x12*\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x19.raftsched.v1.ClockChange\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"\xc2\x01\n\x0b\x43lockChange\x12\x11\n\ttime_zone\x18\x01 \x01(\t\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12(\n\x05shift\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0c\n\x04note\x18\x04 \x01(\t\x12\x0c\n\x04jobs\x18\x05 \x01(\x04\x12\x30\n\x08\x61\x66\x66\x65\x63ted\x18\x06 \x03(\x0b\x32\x1e.raftsched.v1.AffectedSchedule\"s\n\x10\x41\x66\x66\x65\x63tedSchedule\x12\x12\n\nexpression\x18\x01 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x0c\n\x04jobs\x18\x03 \x01(\x04\x12(\n\x04mark\x18\x04 \x01(\x0b\x32\x1a.raftsched.v1.ScheduleMark\"\xe1\x01\n\x17\x43ompareSchedulesRequest\x12\x10\n\x06job_id\x18\x01 \x01(\x04H\x00\x12)\n\x08job_name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobNameH\x00\x12$\n\x07old_job\x18\x03 \x01(\x0b\x32\x11.raftsched.v1.JobH\x00\x12\"\n\x07new_job\x18\x04 \x01(\x0b\x32\x11.raftsched.v1.Job\x12)\n\x05\x61\x66ter\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x63ount\x18\x06 \x01(\rB\x05\n\x03old\"\xcc\x01\n\x18\x43ompareSchedulesResponse\x12)\n\x05ticks\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.ComparedTick\x12:\n\x0bold_preview\x18\x02 \x01(\x0b\x32%.raftsched.v1.PreviewScheduleResponse\x12:\n\x0bnew_preview\x18\x03 \x01(\x0b\x32%.raftsched.v1.PreviewScheduleResponse\x12\r\n\x05index\x18\x04 \x01(\x04\"X\n\x0c\x43omparedTick\x12(\n\x04time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0e\n\x06in_old\x18\x02 \x01(\x08\x12\x0e\n\x06in_new\x18\x03 \x01(\x08\x32\x9f\x02\n\x0f\x46orecastService\x12\x46\n\x07GetLoad\x12\x1c.raftsched.v1.GetLoadRequest\x1a\x1d.raftsched.v1.GetLoadResponse\x12\x61\n\x10ListClockChanges\x12%.raftsched.v1.ListClockChangesRequest\x1a&.raftsched.v1.ListClockChangesResponse\x12\x61\n\x10\x43ompareSchedules\x12%.raftsched.v1.CompareSchedulesRequest\x1a&.raftsched.v1.CompareSchedulesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,23 +38,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETLOADREQUEST']._serialized_start=160
   _globals['_GETLOADREQUEST']._serialized_end=234
   _globals['_GETLOADRESPONSE']._serialized_start=237
-  _globals['_GETLOADRESPONSE']._serialized_end=526
-  _globals['_LOADMINUTE']._serialized_start=528
-  _globals['_LOADMINUTE']._serialized_end=601
-  _globals['_LISTCLOCKCHANGESREQUEST']._serialized_start=603
-  _globals['_LISTCLOCKCHANGESREQUEST']._serialized_end=722
-  _globals['_LISTCLOCKCHANGESRESPONSE']._serialized_start=724
-  _globals['_LISTCLOCKCHANGESRESPONSE']._serialized_end=834
-  _globals['_CLOCKCHANGE']._serialized_start=837
-  _globals['_CLOCKCHANGE']._serialized_end=1031
-  _globals['_AFFECTEDSCHEDULE']._serialized_start=1033
-  _globals['_AFFECTEDSCHEDULE']._serialized_end=1148
-  _globals['_COMPARESCHEDULESREQUEST']._serialized_start=1151
-  _globals['_COMPARESCHEDULESREQUEST']._serialized_end=1376
-  _globals['_COMPARESCHEDULESRESPONSE']._serialized_start=1379
-  _globals['_COMPARESCHEDULESRESPONSE']._serialized_end=1583
-  _globals['_COMPAREDTICK']._serialized_start=1585
-  _globals['_COMPAREDTICK']._serialized_end=1673
-  _globals['_FORECASTSERVICE']._serialized_start=1676
-  _globals['_FORECASTSERVICE']._serialized_end=1963
+  _globals['_GETLOADRESPONSE']._serialized_end=577
+  _globals['_LOADMINUTE']._serialized_start=579
+  _globals['_LOADMINUTE']._serialized_end=652
+  _globals['_LISTCLOCKCHANGESREQUEST']._serialized_start=654
+  _globals['_LISTCLOCKCHANGESREQUEST']._serialized_end=773
+  _globals['_LISTCLOCKCHANGESRESPONSE']._serialized_start=775
+  _globals['_LISTCLOCKCHANGESRESPONSE']._serialized_end=885
+  _globals['_CLOCKCHANGE']._serialized_start=888
+  _globals['_CLOCKCHANGE']._serialized_end=1082
+  _globals['_AFFECTEDSCHEDULE']._serialized_start=1084
+  _globals['_AFFECTEDSCHEDULE']._serialized_end=1199
+  _globals['_COMPARESCHEDULESREQUEST']._serialized_start=1202
+  _globals['_COMPARESCHEDULESREQUEST']._serialized_end=1427
+  _globals['_COMPARESCHEDULESRESPONSE']._serialized_start=1430
+  _globals['_COMPARESCHEDULESRESPONSE']._serialized_end=1634
+  _globals['_COMPAREDTICK']._serialized_start=1636
+  _globals['_COMPAREDTICK']._serialized_end=1724
+  _globals['_FORECASTSERVICE']._serialized_start=1727
+  _globals['_FORECASTSERVICE']._serialized_end=2014
 # @@protoc_insertion_point(module_scope)

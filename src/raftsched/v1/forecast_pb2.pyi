@@ -18,7 +18,7 @@ class GetLoadRequest(_message.Message):
     def __init__(self, minutes: _Optional[int] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetLoadResponse(_message.Message):
-    __slots__ = ("count_time", "minutes", "overdue", "oldest_overdue_time", "estimated", "ready", "running", "rates", "index")
+    __slots__ = ("count_time", "minutes", "overdue", "oldest_overdue_time", "estimated", "ready", "running", "rates", "index", "waiting_flows", "more_waiting_flows")
     COUNT_TIME_FIELD_NUMBER: _ClassVar[int]
     MINUTES_FIELD_NUMBER: _ClassVar[int]
     OVERDUE_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,8 @@ class GetLoadResponse(_message.Message):
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     RATES_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FLOWS_FIELD_NUMBER: _ClassVar[int]
+    MORE_WAITING_FLOWS_FIELD_NUMBER: _ClassVar[int]
     count_time: _timestamp_pb2.Timestamp
     minutes: _containers.RepeatedCompositeFieldContainer[LoadMinute]
     overdue: int
@@ -37,7 +39,9 @@ class GetLoadResponse(_message.Message):
     running: int
     rates: _queue_pb2.QueueRates
     index: int
-    def __init__(self, count_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[LoadMinute, _Mapping]]] = ..., overdue: _Optional[int] = ..., oldest_overdue_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., estimated: bool = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., rates: _Optional[_Union[_queue_pb2.QueueRates, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    waiting_flows: int
+    more_waiting_flows: bool
+    def __init__(self, count_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[LoadMinute, _Mapping]]] = ..., overdue: _Optional[int] = ..., oldest_overdue_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., estimated: bool = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., rates: _Optional[_Union[_queue_pb2.QueueRates, _Mapping]] = ..., index: _Optional[int] = ..., waiting_flows: _Optional[int] = ..., more_waiting_flows: bool = ...) -> None: ...
 
 class LoadMinute(_message.Message):
     __slots__ = ("start_time", "due")

@@ -11,6 +11,8 @@ COMMENTS = {
     'raftsched.v1.GetLoadResponse.oldest_overdue_time': 'The earliest due time among the overdue jobs and retries; unset if there is none.',
     'raftsched.v1.GetLoadResponse.estimated': 'True if there were too many jobs to read, so that `minutes` and `overdue` are scaled up from a sample.',
     'raftsched.v1.GetLoadResponse.ready': 'Exact and current sums over all queues; see QueueStatus. These rates cover only the last 5 to 10 seconds.',
+    'raftsched.v1.GetLoadResponse.waiting_flows': 'The flows that wait for a signal, a sleep or children, as ListExecutions lists them with `waiting_flows`. The node examines at most 1,000 waits. Since 1.0.0.',
+    'raftsched.v1.GetLoadResponse.more_waiting_flows': 'True if there were more waits than that, so that `waiting_flows` is a lower bound. Since 1.0.0.',
     'raftsched.v1.ListClockChangesRequest.days': 'How many days to look ahead, 1–400; 366 when 0.',
     'raftsched.v1.ListClockChangesRequest.page_size': 'The maximum number of schedules with a clock change that a page covers, 1–1,000; 100 when 0.',
     'raftsched.v1.ListClockChangesResponse.changes': 'In order of time and zone.',

@@ -28,6 +28,16 @@ def test_a_help_page_follows_the_writing_rule(path: str) -> None:
     assert [line for line in page.stdout.partition("Commands:")[2].splitlines() if line.endswith("...")] == []
 
 
+@pytest.mark.parametrize("path", ["job create", "job update"])
+def test_a_jobs_options_are_listed_once_with_the_common_ones_first(path: str) -> None:
+    page = CliRunner().invoke(main, [*path.split(), "-h"]).stdout.partition("\nCommon options:\n")[2]
+    listed = re.findall(r"^  (?:-h, )?(--[a-z-]+)", page, re.MULTILINE)
+    flags = [option.opts[0] for option in COMMANDS[path].params if isinstance(option, click.Option)]
+    assert sorted(listed) == sorted([*flags, "--help"])
+    assert listed[:4] == ["--name", "--run-at", "--cron", "--every"]
+    assert listed[-4:] == ["--node", "--timeout", "--json", "--help"]
+
+
 def test_the_default_messages_of_errors_follow_the_writing_rule() -> None:
     for _, error in inspect.getmembers(errors, inspect.isclass):
         if issubclass(error, errors.RaftschedError):

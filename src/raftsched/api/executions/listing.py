@@ -61,7 +61,9 @@ class ExecutionListing:
             return made
 
         page = SearchPage[execution_pb2.Execution, int](
-            lambda view, position: scan(view, wanted, position), make, limit=self._paging.limit
+            lambda view, position: scan(view, wanted, position, only_waiting=self._request.waiting_flows),
+            make,
+            limit=self._paging.limit,
         )
         start = self._paging.position or newest
         following = await page.fill(store, start, on_thread=contents.reads_payloads(wanted)) or None

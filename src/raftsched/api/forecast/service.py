@@ -6,6 +6,7 @@ The service validates each request, and computes the response on a thread. The f
 
 import asyncio
 from collections.abc import Callable
+from typing import NamedTuple
 
 from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
@@ -22,6 +23,7 @@ from raftsched.inputs.validate import timestamp_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compare_ticks
+from raftsched.state.queries.waiting_flows import WaitingFlows, count_waiting_flows
 from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
@@ -35,6 +37,17 @@ _COSTLY_WORK = 5_000
 _WORK_PER_REUSED_MS = 20
 
 
+class _Counts(NamedTuple):
+    load: Load
+    waiting: WaitingFlows
+    # The log index at which they were counted.
+    applied_index: int
+
+    def is_reusable(self, now_ms: int) -> bool:
+        work = self.load.work + self.waiting.work
+        return work >= _COSTLY_WORK and 0 <= now_ms - self.load.now_ms < work // _WORK_PER_REUSED_MS
+
+
 class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     """The gRPC servicer for forecasts."""
 
@@ -43,14 +56,14 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         self._core = gate.core
         self._wall_ms = wall_ms
         self._counting = asyncio.Lock()
-        # The cached forecasts, each with the log index that it was computed at, by their length in minutes.
-        self._loads: dict[int, tuple[Load, int]] = {}
+        # The cached forecasts, by their length in minutes.
+        self._loads: dict[int, _Counts] = {}
 
     async def GetLoad(self, request: forecast_pb2.GetLoadRequest, context: RpcContext) -> forecast_pb2.GetLoadResponse:
         minutes = _at_most(request.minutes, 1_440, "minutes") or 60
         await self._gate.wait_readable(request.read, context)
         async with self._counting:
-            load, index = await asyncio.to_thread(self._load, minutes, request.read, self._now_ms())
+            load, waiting, index = await asyncio.to_thread(self._load, minutes, request.read, self._now_ms())
         machine, start_ms = self._core.machine, load.now_ms - load.now_ms % MINUTE_MS
         return forecast_pb2.GetLoadResponse(
             count_time=timestamp(load.now_ms),
@@ -64,18 +77,18 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
             ready=machine.queues.total_ready,
             running=machine.counters.leased,
             rates=rates_message(machine.queues.total_rates.per_s(self._now_ms(), _RATE_WINDOW_MS)),
+            waiting_flows=waiting.flows,
+            more_waiting_flows=waiting.has_more,
             index=index,
         )
 
-    def _load(self, minutes: int, read: job_pb2.ReadOptions, now_ms: int) -> tuple[Load, int]:
-        loads = {
-            size: (load, index)
-            for size, (load, index) in self._loads.items()
-            if load.work >= _COSTLY_WORK and 0 <= now_ms - load.now_ms < load.work // _WORK_PER_REUSED_MS
-        }
-        if minutes not in loads or read.linearizable or loads[minutes][1] < read.min_index:
+    def _load(self, minutes: int, read: job_pb2.ReadOptions, now_ms: int) -> _Counts:
+        loads = {size: counts for size, counts in self._loads.items() if counts.is_reusable(now_ms)}
+        if minutes not in loads or read.linearizable or loads[minutes].applied_index < read.min_index:
             with self._core.store.read() as view:
-                loads[minutes] = count_load(view, now_ms, minutes), view.state().applied_index
+                loads[minutes] = _Counts(
+                    count_load(view, now_ms, minutes), count_waiting_flows(view), view.state().applied_index
+                )
         self._loads = loads
         return loads[minutes]
 

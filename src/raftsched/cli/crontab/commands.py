@@ -81,7 +81,7 @@ def crontab() -> None:
 @click.option(
     "--overlap",
     type=Keyword(("skip", "allow")),
-    help="Policy for a tick while the line's previous run continues.  [default: skip]",
+    help="What to do if a line is due while its previous run continues.  [default: skip]",
 )
 @click.option("--max-attempts", type=WholeNumber(1), help="Attempts for each run.  [default: 1]")
 @click.option(

@@ -68,8 +68,8 @@ for command in (compare, load, clock_changes):
 @EXCLUDE
 @GAP
 @FOLD
-@click.option("--start", metavar="TIME", help="Exclude ticks before this time.")
-@click.option("--end", metavar="TIME", help="Exclude ticks at or after this time.")
+@click.option("--start", metavar="TIME", help="Begin the schedule at this time.")
+@click.option("--end", metavar="TIME", help="End the schedule just before this time.")
 @click.option(
     "--calendar",
     "calendars",

@@ -48,6 +48,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.ScheduleChange.saved_by_execution_id": NewField("1.0.0", is_droppable=True),
     "raftsched.v1.ReplayDeadLettersRequest.from_entry": NewField("1.0.0"),
     "raftsched.v1.ListJobsRequest.host_jobs": NewField("1.0.0"),
+    "raftsched.v1.ListExecutionsRequest.waiting_flows": NewField("1.0.0"),
     "raftsched.v1.KeyWrite.if_version": NewField("0.7.0"),
     "raftsched.v1.Limit.ignore_streaks": NewField("0.7.0"),
     "raftsched.v1.Limit.open_handlers": NewField("0.7.0", is_droppable=True),

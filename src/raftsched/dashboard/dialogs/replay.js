@@ -18,7 +18,8 @@ import { STARTS_OVER } from "./bulk.js";
 const ENTRIES_OFFERED = 100;
 // The choice that starts over. Every other choice is a `from_entry`.
 const START_OVER = "@start-over";
-const CONTINUES = "The replay continues where the flow failed. It repeats no finished step, and no failure that was handled.";
+const CONTINUES =
+  "The replay continues where the flow failed. It repeats no finished step, and no failure that was handled.";
 const NOT_UNDONE =
   "The effects of forgotten steps are not undone. If one of them undid an earlier step, as a refund undoes a charge, " +
   "go back to that earlier step.";
@@ -68,7 +69,11 @@ function openReplayDialog(run) {
       chosen() && problem && notice("bad", sentence(problem.message)),
       !chosen() &&
         suggested &&
-        h("p", {}, h("button", { type: "button", onclick: () => choose(suggested) }, `Go back to ${visible(suggested)}`)),
+        h(
+          "p",
+          {},
+          h("button", { type: "button", onclick: () => choose(suggested) }, `Go back to ${visible(suggested)}`),
+        ),
     ];
   }
   // Nothing is replayed before its preview is shown. A node of an earlier release has none, but replays plainly.

@@ -10,6 +10,7 @@ import { explainSearchedTask } from "../panels/explanation.js";
 import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import {
   asQuery,
+  findsWaitingFlows,
   isLevelKnown,
   isSearching,
   jobSearch,
@@ -24,13 +25,19 @@ import { PAGE_SIZE, paged } from "../ui/loaded.js";
 const STATUSES = {
   running: ["LEASED", "RUNNING"],
   waiting: ["PENDING", "SNOOZED"],
+  flows_waiting: ["SNOOZED"],
   retrying: ["FAILED"],
   dead_letter: ["DEAD_LETTER"],
   unresolved: ["FAILED", "DEAD_LETTER"],
   succeeded: ["SUCCEEDED"],
   cancelled: ["CANCELLED"],
 };
-const CHOICES = { "": "Any status", ...Object.fromEntries(Object.keys(STATUSES).map((key) => [key, words(key)])) };
+
+/** @param {string | undefined} kind */
+function statusChoices(kind) {
+  const offered = Object.keys(STATUSES).filter((key) => key !== "flows_waiting" || key === kind || findsWaitingFlows());
+  return { "": "Any status", ...Object.fromEntries(offered.map((key) => [key, words(key)])) };
+}
 
 export function executionsPage() {
   const { q, namespace, handler, queue, cause, parent, cursor } = route().query;
@@ -48,9 +55,16 @@ export function executionsPage() {
   };
   const reading = read(
     "GET /api/executions",
-    { ...asQuery(executions), limit: PAGE_SIZE, cursor, ...previews() },
+    {
+      ...asQuery(executions),
+      waiting_flows: kind === "flows_waiting" || undefined,
+      limit: PAGE_SIZE,
+      cursor,
+      ...previews(),
+    },
     { typed: true, waits: !isLevelKnown(), ...searchOptions() },
   );
+  // A bulk action cannot select the waiting flows: it would also cancel the executions that only snooze.
   const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
@@ -60,7 +74,7 @@ export function executionsPage() {
     }),
     filters(
       jobSearch(),
-      filter("Status", "status", { choices: CHOICES }),
+      filter("Status", "status", { choices: statusChoices(kind) }),
       period(),
       exactFilter("handler"),
       exactFilter("queue"),

@@ -15,7 +15,7 @@ import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
 import { slowerTasks } from "../panels/slowdowns.js";
-import { isLevelKnown, previews } from "../ui/job-search.js";
+import { findsWaitingFlows, isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { executionName } from "../ui/names.js";
@@ -128,6 +128,14 @@ function figures(load, slowest) {
       href("failures"),
       cluster.dead_letters > 0 && "bad",
     ),
+    findsWaitingFlows() &&
+      load.waiting_flows > 0 &&
+      figure(
+        "Flows waiting",
+        `${count(load.waiting_flows)}${load.more_waiting_flows ? "+" : ""}`,
+        "asleep, or for a signal or children",
+        href("runs", { status: "flows_waiting" }),
+      ),
   );
 }
 

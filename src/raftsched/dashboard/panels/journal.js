@@ -93,7 +93,7 @@ function entryRow(run, entry, depth) {
   const status = entryStatus(run, entry);
   const { tone } = appearance(status);
   const sleeps = isSleep(entry.signals[0]);
-  const kind = sleeps ? "Sleep" : words(type ?? "");
+  const kind = sleeps ? "Sleep" : type === "SPAWN" ? "Children" : words(type ?? "");
   const notes = [
     children && !entry.signals.length && type !== "CANCEL" && (children.total ? countsText(children) : "No children"),
     entry.fail_fast && "Ends at the first failure",

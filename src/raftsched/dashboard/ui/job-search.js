@@ -16,6 +16,7 @@ const CONTENTS_LEVEL = 5;
 const ARGUMENT_LEVEL = 6;
 const RANKING_LEVEL = 6;
 const HOST_JOBS_LEVEL = 8;
+const WAITING_FLOWS_LEVEL = 8;
 const TEXT_MAX_LENGTH = 200;
 // A preview is not JSON: it may be cut off, and its escapes are decoded.
 const PREVIEWED_COMMAND = /^{"command": ?"(.*?)(?:", ?"(?:stdin|env|user)":|"}$|$)/s;
@@ -79,6 +80,9 @@ export const ranked = () => ({ ranked: level() >= RANKING_LEVEL || undefined });
 
 /** Whether every node can find the jobs of hosts without a search of all jobs. */
 export const findsHostJobs = () => level() >= HOST_JOBS_LEVEL;
+
+/** Whether every node can count and list the flows that are waiting. */
+export const findsWaitingFlows = () => level() >= WAITING_FLOWS_LEVEL;
 
 /** @param {string} text */
 const oneLine = (text) => visible(text).replace(/\s+/g, " ");

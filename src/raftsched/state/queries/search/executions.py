@@ -39,13 +39,13 @@ _DEAD_LETTER = np.dtype([("namespace", ">u4"), ("dead_ms", ">i8"), ("execution",
 
 
 def newest_first(
-    view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False
+    view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False, only_waiting: bool = False
 ) -> Iterator[Progress[int]]:
     """Scans matching executions from `newest_id` down. That execution need not exist.
 
     With `only_failed`, the scan may omit executions that have never failed.
     """
-    matcher = ExecutionMatcher(view, wanted, needs_error=only_failed)
+    matcher = ExecutionMatcher(view, wanted, needs_error=only_failed, only_waiting=only_waiting)
     links = {job: _link_until(view, job, newest_id) for job in matcher.jobs or ()}
     if not links or None in links.values():
         return _Search(view, matcher).scan(newest_id)
@@ -53,9 +53,9 @@ def newest_first(
     return heapq.merge(*scans, key=attrgetter("position"), reverse=True)
 
 
-def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Progress[int]]:
+def of_job(view: View, wanted: ExecutionFilter, link: int, *, only_waiting: bool = False) -> Iterator[Progress[int]]:
     """Scans the history of the filter's job, from its execution `link` back."""
-    return _scan_history(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
+    return _scan_history(view, ExecutionMatcher(view, wanted, only_waiting=only_waiting), wanted.job_id, link)
 
 
 def _scan_history(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Progress[int]]:

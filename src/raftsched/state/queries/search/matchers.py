@@ -7,7 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failure_groups import Grouper
-from raftsched.state.queries.jobs import STATES_OF_STORED, derived_state, get_profile, jobs_of_name
+from raftsched.state.queries.jobs import STATES_OF_STORED, derived_state, get_profile, jobs_of_name, waiting_of
 from raftsched.state.queries.search import contents
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Mask
@@ -154,13 +154,22 @@ class JobMatcher(_Matcher):
 class ExecutionMatcher(_Matcher):
     """Evaluates an ExecutionFilter.
 
-    `jobs` has the ids of the jobs that the filter names, or is None if it names none.
+    `jobs` has the ids of the jobs that the filter names, or is None if it names none. With `only_waiting`, only flows
+    that are suspended in a wait match.
     """
 
-    def __init__(self, view: View, wanted: execution_pb2.ExecutionFilter, *, needs_error: bool = False) -> None:
+    def __init__(
+        self,
+        view: View,
+        wanted: execution_pb2.ExecutionFilter,
+        *,
+        needs_error: bool = False,
+        only_waiting: bool = False,
+    ) -> None:
         super().__init__(view, wanted)
         self._wanted, self._only_unresolved = wanted, wanted.unresolved
-        self._states = frozenset(wanted.states[:] or _STATES)
+        self._only_waiting = only_waiting
+        self._states = frozenset(wanted.states[:] or ((int(ExecutionState.SNOOZED),) if only_waiting else _STATES))
         self._has_state = np.array([status in self._states for status in range(max(_STATES) + 1)])
         self.jobs = {wanted.job_id} if wanted.job_id else None
         if wanted.job_name:
@@ -229,9 +238,14 @@ class ExecutionMatcher(_Matcher):
             and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
+            and (not self._only_waiting or self._is_waiting(execution, execution_row))
             and (not self._needs_error or self._error_matches(execution, execution_row))
             and (not self._contents or self._charged(self._contents.execution_matches(execution, execution_row)))
         )
+
+    def _is_waiting(self, execution: int, execution_row: bytes) -> bool:
+        self.cost += 2 * DECODE_COST
+        return waiting_of(self._view, execution, execution_row) is not None
 
     def _job_matches(self, packed_job: bytes) -> bool:
         self.cost += LOOKUP_COST
