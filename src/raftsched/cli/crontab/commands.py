@@ -81,7 +81,7 @@ def crontab() -> None:
 @click.option(
     "--overlap",
     type=Keyword(("skip", "allow")),
-    help="What to do if a line is due while its previous run continues.  [default: skip]",
+    help="The action to take if a line is due while its previous run continues.  [default: skip]",
 )
 @click.option("--max-attempts", type=WholeNumber(1), help="Attempts for each run.  [default: 1]")
 @click.option(

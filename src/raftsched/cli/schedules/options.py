@@ -33,12 +33,14 @@ EXCLUDE = click.option(
     help="Exclude the times of this cron expression; repeat for several.",
 )
 GAP = click.option(
-    "--gap", type=Keyword(GAPS), help="What to do if a daylight saving change skips a run's time.  [default: shift]"
+    "--gap",
+    type=Keyword(GAPS),
+    help="Shift or skip a run whose time a daylight saving change leaves out.  [default: shift]",
 )
 FOLD = click.option(
     "--fold",
     type=Keyword(FOLDS),
-    help="When to run if a daylight saving change repeats a run's time.  [default: first]",
+    help="If a daylight saving change repeats a run's time: use the first, the last or both.  [default: first]",
 )
 
 # The options that `schedule_fields` reads.
