@@ -25,7 +25,7 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
 
 def test_the_overview_counts_and_lists_waiting_flows(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
-    others = shop.get("load")["waiting_flows"]
+    others = shop.get("load?linearizable=true")["waiting_flows"]
     jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "remind", "poll")]
     for job in jobs:
         shop.run_of(job, "SNOOZED")
