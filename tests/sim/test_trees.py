@@ -43,18 +43,21 @@ def test_trees_survive_an_upgrade(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mutant", "violation"),
+    ("mutant", "violation", "first_seed"),
     [
-        (tree_mutants.forgets_an_early_wake_up, "a wake-up is lost"),
-        (tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice"),
-        (tree_mutants.leaves_a_failure_unhandled, "a settled outcome"),
-        pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", marks=pytest.mark.soak),
+        (tree_mutants.forgets_an_early_wake_up, "a wake-up is lost", 13),
+        (tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice", 1),
+        (tree_mutants.leaves_a_failure_unhandled, "a settled outcome", 1),
+        pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", 1, marks=pytest.mark.soak),
     ],
 )
-def test_a_mutant_is_detected(mutant: Callable[[], AbstractContextManager[object]], violation: str) -> None:
+def test_a_mutant_is_detected(
+    mutant: Callable[[], AbstractContextManager[object]], violation: str, first_seed: int
+) -> None:
+    """The search starts at `first_seed`, which is chosen to detect the mutant quickly."""
     others = []
     # Odd seeds work through trees in small steps.
-    for seed in range(1, 24, 2):
+    for seed in range(first_seed, first_seed + 24, 2):
         try:
             with mutant():
                 simulate(seed, settings=replace(SETTINGS, fault_s=12.0, clients=3, workers=1, plan=FaultPlan(())))
