@@ -12,6 +12,7 @@ import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.state.rules.dependencies import batched_successes
+from raftsched.state.rules.executions import attempts
 from raftsched.store.due import ranges
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
@@ -72,6 +73,9 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
         missed.add(name)
         monkeypatch.setattr(owner, name, watched)
 
+    # At the small sizes of a simulation, eight adjacent executions rarely fail in one report. This is not part of
+    # `in_blocks`, because an earlier release replays the logs of upgrades with its own number.
+    monkeypatch.setattr(attempts, "_FEWEST_SHARED", 3)
     expect(ranges, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
     expect(batched_successes, "spawn_downstreams", lambda _context, met: sum(not tick_ms for *_, tick_ms in met) > 1)
