@@ -3,11 +3,13 @@
 A fingerprint is the hash by which a node recognises a repeated request. Earlier releases run this file too.
 """
 
+import importlib
+import pkgutil
 import sys
 
 from google.protobuf import descriptor_pool, message_factory
 
-import raftsched.api.server  # noqa: F401  loads every message of the API
+from raftsched import v1
 
 try:
     from raftsched.api.calls.request_ids import once
@@ -18,6 +20,11 @@ except ModuleNotFoundError:
     from raftsched.api.once import once
 
 NOW_MS = 1_800_000_000_000
+
+# This loads every message of the API, without the cost of compiling a release's whole server.
+for module in pkgutil.iter_modules(v1.__path__, "raftsched.v1."):
+    if module.name.endswith("_pb2"):
+        importlib.import_module(module.name)
 
 
 def fingerprint(line: str) -> str:
