@@ -29,7 +29,9 @@ def test_schedules_of_the_previous_releases_go_through_the_upgrade(
     origin: Released, own_call: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(upgrades, "ORIGIN", origin)
-    settings = replace(SETTINGS, fault_s=60.0, clients=1, workers=1, upgrade_share=0.01, plan=FaultPlan(()))
+    settings = replace(
+        SETTINGS, fault_s=60.0, clients=1, workers=1, client_pause_s=(0.05, 0.5), upgrade_share=0.01, plan=FaultPlan(())
+    )
     calls = (own_call, "earlier requests", "batches", "repeats")
     summary = simulate(1, settings=settings, is_enough=has_counted(*calls)).summary
     assert all(f"'{call}'" in summary for call in calls)
