@@ -129,7 +129,7 @@ function figures(load, slowest) {
       cluster.dead_letters > 0 && "bad",
     ),
     findsWaitingFlows() &&
-      load.waiting_flows > 0 &&
+      (load.waiting_flows > 0 || load.more_waiting_flows) &&
       figure(
         "Flows waiting",
         `${count(load.waiting_flows)}${load.more_waiting_flows ? "+" : ""}`,
