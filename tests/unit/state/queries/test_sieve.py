@@ -118,6 +118,8 @@ def test_the_scan_for_alert_rules_misses_no_covered_job(upgraded: Node) -> None:
     ]
     for number, scope in enumerate(scopes):
         upgraded.do(put_rule(ALERT_KIND_RUNS_TOO_LONG, name=f"rule-{number}", **scope))
+        # A seed may have drawn no job in this scope.
+        upgraded.create(every_ms=MINUTE_MS, **scope)
     view, book, catalog = upgraded.machine.view(), upgraded.machine.alerts, upgraded.machine.catalog
     covered = [
         key
