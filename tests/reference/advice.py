@@ -83,11 +83,15 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
 
 
 def _is_true(world: World, job: Job, response: Explanation) -> bool:
+    # An execution that waits for its concurrency key gets the reason of the execution for which that key is kept.
+    ahead = [one for one in world.model.executions() if f"behind execution {one.id}," in response.summary]
     if is_slowed := _OF_CIRCUIT.get(response.reason):
-        ahead = [one for one in world.model.executions() if f"behind execution {one.id}," in response.summary]
         return any(is_slowed(world, one) for one in ahead or (job, *job.unfinished))
     if response.reason == "WORKER_EJECTED":
         return bool(world.node.machine.ejections)
+    if ahead:
+        is_same_key = ahead[0].spec.concurrency_key in {one.spec.concurrency_key for one in job.unfinished}
+        return is_same_key and response.reason in _OF_EXECUTION and _OF_EXECUTION[response.reason](ahead[0])
     if response.execution_id:
         (execution,) = [one for one in job.executions if one.id == response.execution_id]
         if response.reason in ("WAITS_FOR_KEY", "MERGED"):

@@ -68,7 +68,9 @@ def test_every_operation_must_be_drawn_by_some_seed() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6, 17, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003, 7010])
+@pytest.mark.parametrize(
+    "seed", [1, 2, 3, 5, 6, 17, 2110, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003, 7010]
+)
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults
     assert not faults, "\n".join(map(str, faults.values()))
