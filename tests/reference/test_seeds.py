@@ -47,7 +47,7 @@ REACHED = {4037: {"paced handler", "open breaker"}, 7053: {"open breaker", "spar
 # Between them, these have workflows, calendars, deployments, trees, job keys, searches, outages and `fifo`.
 SHORT_SEEDS = (10, 1052, 2116, 4037, 6007)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
-FIRST_MUTANT_SEED = 20
+FIRST_MUTANT_SEED = 28
 FIRST_TREE_MUTANT_SEED = 1_060
 FIRST_OUTAGE_MUTANT_SEED = 7_053
 

@@ -85,6 +85,8 @@ def test_the_client_knows_the_release_of_every_new_request_field() -> None:
     assert {name: field.release for name, field in NEW_FIELDS.items()} == expected
 
 
+# buf is installed with the TypeScript SDK's tools.
+@pytest.mark.suite("sdks")
 def test_buf_finds_no_lint_and_no_breaking_change(tmp_path: Path) -> None:
     buf = typescript_tools() / ".bin" / "buf"
     assert output_of(buf, "lint", ROOT / "proto") == ""

@@ -19,6 +19,7 @@ def test_replicas_deploy_at_once_under_faults() -> None:
     assert all(outcome in summary for outcome in outcomes)
 
 
+@pytest.mark.soak
 def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retirement, "suspend_if_busy", lambda *_: False)
     with pytest.raises(Violation, match="runs of a replaced workflow"):

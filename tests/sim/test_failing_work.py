@@ -11,6 +11,8 @@ from tests.sim.world.timeline import Violation
 # The even seeds have failing jobs, and 52 has three nodes. The odd ones have broken workers or an outage.
 QUICK_SEEDS = (10, 12, 38, 52, 37, 61, 69)
 ONE_WORKER = (Process(16),)
+TO_DEAD_ENDPOINTS = Source(Workload(0.001, max_attempts=15, max_backoff_s=1), 20, 3, 10, error="retryable")
+WEBHOOKS = Mix(1, ONE_WORKER, (TO_DEAD_ENDPOINTS, Source(Workload(0.3), 40, 1, 12)))
 
 
 @pytest.mark.parametrize("seed", QUICK_SEEDS)
@@ -18,12 +20,14 @@ def test_a_mix_has_both_properties(seed: int) -> None:
     check_mix(seed)
 
 
+def test_healthy_webhooks_do_not_wait_for_those_to_dead_endpoints() -> None:
+    check_mix(1, mix=WEBHOOKS)
+
+
+@pytest.mark.soak
 def test_level_6_delays_healthy_webhooks_for_those_to_dead_endpoints() -> None:
-    dead = Source(Workload(0.001, max_attempts=15, max_backoff_s=1), 20, 3, 10, error="retryable")
-    mix = Mix(1, ONE_WORKER, (dead, Source(Workload(0.3), 40, 1, 12)))
-    check_mix(1, mix=mix)
     with pytest.raises(Violation, match="delayed jobs"):
-        check_mix(1, levels.LEVEL_6, mix)
+        check_mix(1, levels.LEVEL_6, WEBHOOKS)
 
 
 def test_a_seed_always_draws_the_same_jobs() -> None:

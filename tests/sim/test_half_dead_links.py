@@ -28,7 +28,13 @@ def test_a_seed_also_decides_what_the_sdks_workers_do(tmp_path_factory: pytest.T
     [
         ("lossy_leader", "node.links.LinkWatch.sample", lambda *_: None, "leader has stayed|no send was accepted"),
         ("dead_link_between_followers", "node.reports.PeerNotes.note_own_links", lambda *_: False, "finds no problem"),
-        ("results_never_arrive", "client.worker.stalled_reports.ReportWatch.on_renewed", lambda *_: False, "elsewhere"),
+        pytest.param(
+            "results_never_arrive",
+            "client.worker.stalled_reports.ReportWatch.on_renewed",
+            lambda *_: False,
+            "elsewhere",
+            marks=pytest.mark.soak,
+        ),
         ("late_requests", "api.calls.answers._record", mock.AsyncMock(), "undone a later call"),
     ],
 )

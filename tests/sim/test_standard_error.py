@@ -32,7 +32,10 @@ def test_a_missing_repeat_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         simulate(2, settings=SETTINGS)
 
 
-@pytest.mark.parametrize(("rule", "text"), [("note_warning", "without an alert"), ("resolve_cleared", "outlasted")])
+@pytest.mark.parametrize(
+    ("rule", "text"),
+    [("note_warning", "without an alert"), pytest.param("resolve_cleared", "outlasted", marks=pytest.mark.soak)],
+)
 def test_a_missing_rule_is_noticed(monkeypatch: pytest.MonkeyPatch, rule: str, text: str) -> None:
     monkeypatch.setattr(standard_error, rule, lambda *_: None)
     with pytest.raises(Violation, match=text):

@@ -46,8 +46,8 @@ def test_trees_survive_an_upgrade(seed: int) -> None:
     ("mutant", "violation", "first_seed"),
     [
         (tree_mutants.forgets_an_early_wake_up, "a wake-up is lost", 13),
-        (tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice", 1),
-        (tree_mutants.leaves_a_failure_unhandled, "a settled outcome", 1),
+        pytest.param(tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice", 1, marks=pytest.mark.soak),
+        pytest.param(tree_mutants.leaves_a_failure_unhandled, "a settled outcome", 1, marks=pytest.mark.soak),
         pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", 1, marks=pytest.mark.soak),
     ],
 )

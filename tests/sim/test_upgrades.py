@@ -25,10 +25,14 @@ def under_faults(seed: int, origin: Released) -> Settings:
     return replace(drawn, upgrade_share=0.4, client_pause_s=(1.0, 6.0), has_bursts=origin is not PREVIOUS)
 
 
-# The upgrades from 0.2.0 to 0.6.0 run the migrations of levels 3 to 7, each on the data of the level before it.
+# The upgrades from 0.2.0 to 0.6.0 run the migrations of levels 3 to 7, each on the data of the level before it. In
+# CI, the upgrade from level 1 stands for the older ones.
 @pytest.mark.parametrize(
     ("seed", "origin"),
-    [(102, SECOND), (101, THIRD), (104, FOURTH), (105, FIFTH), (106, SIXTH), (107, PREVIOUS)],
+    [
+        pytest.param(seed, origin, marks=() if origin in (SIXTH, PREVIOUS) else pytest.mark.soak)
+        for seed, origin in [(102, SECOND), (101, THIRD), (104, FOURTH), (105, FIFTH), (106, SIXTH), (107, PREVIOUS)]
+    ],
     ids=str,
 )
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
