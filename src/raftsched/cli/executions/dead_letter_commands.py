@@ -57,7 +57,8 @@ def replay(
 
     A flow, which is a handler with steps, children or waits, can continue or start over. By default, it continues where
     it failed: it repeats no finished step, and no failure that it has handled. With --afresh, or after a change of the
-    payload, it starts over: all steps run again, and its unfinished children are cancelled.
+    payload, it starts over: all steps run again, and its unfinished children are cancelled. It keeps the signals that
+    it has received, so it does not wait for an approval again.
 
     With --from, one flow goes back to an earlier step or wait, and forgets what it has done from there on. The command
     first lists the finished steps that can run again, and asks for confirmation. Going back to a wait also forgets the

@@ -39,7 +39,7 @@ def job() -> None:
 @click.option(
     "--run-at",
     metavar="TIME",
-    help="Run once at this time: ISO 8601, 'in 5m', 'tomorrow 9am' or 'now'. A past time means now.",
+    help="Run once at this time: ISO 8601, 'in 5m', 'now', or 'tomorrow 9am' with --tz. A past time means now.",
 )
 @schedule_options
 @click.option(

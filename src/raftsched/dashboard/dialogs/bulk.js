@@ -20,7 +20,8 @@ import { noteField } from "./pause.js";
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
 export const STARTS_OVER =
-  "All steps and children run again, even those that have succeeded. Unfinished children are cancelled.";
+  "All steps and children run again, even those that have succeeded. Unfinished children are cancelled. " +
+  "Signals that a flow has received are kept, so it does not wait for an approval again.";
 // Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
 const PAYLOAD_SEARCH_MS = 600_000;
 const SHOWN_MATCHES = 10;
@@ -31,7 +32,7 @@ const STARTS = {
 };
 /** @type {Record<string, string>} */
 const STARTS_HINTS = {
-  "": "A job without steps runs from its beginning.",
+  "": "A flow whose payload has changed starts over instead. A job without steps runs from its beginning.",
   progress: "Each handler also gets the progress that it last reported.",
   afresh: STARTS_OVER,
 };
