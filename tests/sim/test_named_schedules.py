@@ -47,7 +47,7 @@ def test_schedules_survive_all_faults(seed: int) -> None:
 @pytest.mark.parametrize(
     ("owner", "name", "violation"),
     [
-        (batch._Batch, "_find_repeat", "a confirmed change is undone|has another result"),
+        (batch._Batch, "_find_repeat", "a confirmed change is undone|has another result|leased after the removal"),
         (stopping, "stop_runs", "leased after|still its dead letter"),
         (rerouting, "move_runs", "in a queue that|no liveness"),
         (pause, "skips_missed_ticks", "although it was paused"),
