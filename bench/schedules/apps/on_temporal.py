@@ -18,7 +18,13 @@ _CONCURRENT_CALLS = 16
 # The server sets a schedule's timer in the background, and `describe` waits for that. Without this backpressure, the
 # server would still work off a backlog in the idle window and at the due time.
 _DESCRIBE_EVERY = 20
-_OVERLOADED = (RPCStatusCode.DEADLINE_EXCEEDED, RPCStatusCode.RESOURCE_EXHAUSTED, RPCStatusCode.UNAVAILABLE)
+# The SDK reports its own timeout as CANCELLED.
+_OVERLOADED = (
+    RPCStatusCode.CANCELLED,
+    RPCStatusCode.DEADLINE_EXCEEDED,
+    RPCStatusCode.RESOURCE_EXHAUSTED,
+    RPCStatusCode.UNAVAILABLE,
+)
 
 
 @workflow.defn
