@@ -108,6 +108,8 @@ async def test_sigterm_to_the_whole_group_lets_a_starting_process_finish(cluster
             assert not signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
         if __name__ == "__main__":
+            # The mask is inherited, and a profiler that starts the tests may have blocked a signal.
+            signal.pthread_sigmask(signal.SIG_SETMASK, [])
             app.run()
         else:
             os.killpg(os.getppid(), signal.SIGTERM)
