@@ -74,4 +74,5 @@ def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch:
         "pause_job",
         lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
     )
-    assert any(difference(log) for log in covering_logs(release) if "pause_job" in commands_in(log))
+    shortest_first = sorted(covering_logs(release), key=lambda log: len(log.entries))
+    assert any(difference(log) for log in shortest_first if "pause_job" in commands_in(log))
