@@ -28,6 +28,8 @@ HTTP_PORT_DISTANCE = 1_000
 
 # Linux's default.
 FIRST_EPHEMERAL_PORT = 32_768
+# The test processes share out the ports in runs of this length, so that each has consecutive ones.
+_PORTS_IN_A_RUN = 4
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -43,9 +45,13 @@ def free_ports(count: int) -> list[int]:
     All these ports lie below the ephemeral range. Otherwise an outgoing connection could take the port of a killed node
     before it restarts.
     """
-    distances = (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)
-    free = (port for port in _candidate_ports() if all(_is_free(port + distance) for distance in distances))
-    return list(itertools.islice(free, count))
+    return list(itertools.islice(filter(_is_free_for_a_node, _candidate_ports()), count))
+
+
+def free_base_port() -> int:
+    """Returns the first of four consecutive ports like those of `free_ports`, for `raftsched dev --base-port`."""
+    firsts = (port for port in _candidate_ports() if port % _PORTS_IN_A_RUN == 0)
+    return next(first for first in firsts if all(map(_is_free_for_a_node, range(first, first + _PORTS_IN_A_RUN))))
 
 
 @functools.cache
@@ -57,9 +63,14 @@ def _candidate_ports() -> Iterator[int]:
     processes = int(os.environ.get("PYTEST_FORKS", "1"))
     own = int(os.environ.get("PYTEST_FORK", "0"))
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
+    share = (port for port in ports if port // _PORTS_IN_A_RUN % processes == own)
     # Every second block of a thousand ports is reserved for the HTTP ports.
-    ports_of_process = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]
+    ports_of_process = [port for port in share if port // HTTP_PORT_DISTANCE % 2 == 0]
     return itertools.cycle(random.SystemRandom().sample(ports_of_process, len(ports_of_process)))
+
+
+def _is_free_for_a_node(port: int) -> bool:
+    return all(_is_free(port + distance) for distance in (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE))
 
 
 def _is_free(port: int) -> bool:

@@ -9,13 +9,12 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
-from raftsched.cli.local.processes import free_ports
 from raftsched.client import NO_TLS, NodeHealth, Role, SyncClient, TlsFiles, Unavailable
 from raftsched.node import config
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE, split_address
 from tests.certificates import Certs, certificate_at, der_of, variables_of
 from tests.cluster.harness import Cluster, Machine
-from tests.cluster.processes import HTTP_PORT_DISTANCE, Process
+from tests.cluster.processes import HTTP_PORT_DISTANCE, Process, free_ports
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster

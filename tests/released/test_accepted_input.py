@@ -17,10 +17,10 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
 from raftsched.client import Client, InputWarning, Job, JobSpec, RetryPolicy, SyncClient
 from raftsched.client.messages.convert import job_message
+from tests.cluster.processes import free_ports
 from tests.waiting import DEADLINE_S
 
 HOURLY = timedelta(hours=1)

@@ -15,11 +15,11 @@ from click.testing import CliRunner, Result
 from raftsched.cli.host.host_file import HostFile
 from raftsched.cli.host.service import Service
 from raftsched.cli.local.cluster import ProtectedCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
 from raftsched.cli.setup.directory import ADMIN, ClusterDirectory
 from raftsched.client import SyncClient, TlsFiles, errors
 from raftsched.common.system import Account, own_account
+from tests.cluster.processes import free_ports
 from tests.waiting import DEADLINE_S, until
 
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from raftsched.cli.jobs import waiting
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.printing import watching
 from raftsched.client import SyncClient
+from tests.cluster.processes import free_ports
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import EXPIRING_MS, until
 

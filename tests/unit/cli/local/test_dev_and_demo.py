@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
+from tests.cluster.processes import free_base_port
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until
 
@@ -90,20 +90,6 @@ class Dev:
 
     def end(self) -> int:
         return self.process.wait(DEADLINE_S)
-
-
-def free_base_port() -> int:
-    """Returns the first of three consecutive free ports."""
-    for _ in range(100):
-        (port,) = free_ports(1)
-        if port < 65_000 and not {port + 1, port + 2} & used_ports():
-            return port
-    raise AssertionError("no three free ports in a row")
-
-
-def used_ports() -> set[int]:
-    lines = Path("/proc/net/tcp").read_text().splitlines()[1:]
-    return {int(line.split()[1].rpartition(":")[2], 16) for line in lines}
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
 from raftsched.cli.parsing.names import IdOrName
+from tests.cluster.processes import free_ports
 from tests.unit.cli.all_commands import COMMANDS
 from tests.unit.cli.conftest import CommandLine
 
