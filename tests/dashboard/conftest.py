@@ -1,7 +1,7 @@
 """Fixtures for the dashboard's tests: the browser, a shared cluster, and a user on a desktop or a phone."""
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 from playwright.sync_api import Browser
@@ -48,9 +48,22 @@ def name(request: pytest.FixtureRequest, screen: str) -> str:
     return "-".join([screen, *request.function.__name__.split("_")[-3:]])
 
 
-@pytest.fixture
-def visitor(browser: Browser, screen: str) -> Iterator[Visitor]:
+@contextmanager
+def _visiting(browser: Browser, screen: str) -> Iterator[Visitor]:
     with closing(browser.new_context(**SCREENS[screen], timezone_id="Asia/Tokyo", reduced_motion="reduce")) as context:
         visitor = Visitor(context.new_page())
         yield visitor
     assert visitor.errors == []
+
+
+@pytest.fixture
+def visitor(browser: Browser, screen: str) -> Iterator[Visitor]:
+    with _visiting(browser, screen) as visitor:
+        yield visitor
+
+
+@pytest.fixture
+def colleague(browser: Browser) -> Iterator[Visitor]:
+    """A second user, with a browser of their own."""
+    with _visiting(browser, "desktop") as visitor:
+        yield visitor

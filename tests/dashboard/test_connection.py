@@ -44,7 +44,7 @@ def test_a_read_only_user_signs_in_to_an_empty_cluster(visitor: Visitor, secured
     url = secured.http_url(1)
     visitor.open(url, "limits")
     visitor.sign_in("wrong")
-    visitor.sees("does not know this token")
+    visitor.sees("The token is unknown")
     visitor.check_accessibility()
     visitor.sign_in(TOKENS["read"])
     visitor.sees("No limits")

@@ -85,6 +85,13 @@ class Visitor:
     def press(self, name: str, within: Locator | None = None) -> None:
         (within or self.main).get_by_role("button", name=name, exact=True).click()
 
+    def type(self, label: str, text: str) -> None:
+        """Types into a field of the page key by key, in place of its text, and leaves the focus there."""
+        field = self.main.get_by_label(label, exact=True)
+        field.select_text()
+        field.press("Backspace")
+        field.press_sequentially(text)
+
     def fill(self, label: str, text: str) -> None:
         self.dialog.get_by_label(label).fill(text)
 
@@ -100,7 +107,7 @@ class Visitor:
         """Asserts that the open dialog, or else the page, fits the screen and passes the accessibility
         checks of axe.
         """
-        expect(self.page.locator(".loading")).to_have_count(0)
+        expect(self.page.locator(".loading, .outdated")).to_have_count(0)
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate((node_modules() / "axe-core" / "axe.min.js").read_text())
         violations = self.page.evaluate(_TOO_WIDE) + self.page.evaluate(_VIOLATIONS)

@@ -7,11 +7,12 @@ import { may, setCurrentUser } from "./api/rights.js";
 import { session } from "./api/session.js";
 import { h, render } from "./lib/dom.js";
 import { preferences } from "./lib/preferences.js";
-import { drawWith, redraw } from "./lib/redraw.js";
+import { drawWith } from "./lib/redraw.js";
 import { navigate, route } from "./lib/route.js";
 import { frame } from "./shell/frame.js";
 import { signIn } from "./shell/sign-in.js";
 import { closeDialog } from "./ui/dialog.js";
+import { dismissToast } from "./ui/toast.js";
 
 const SEARCH = 'input[type="search"]';
 const place = () => `${route().path} ${route().query.cursor}`;
@@ -19,9 +20,22 @@ const place = () => `${route().path} ${route().query.cursor}`;
 let drawnPlace = place();
 let wantsSearch = false;
 
+/**
+ * Discards what an earlier user has left on the screen. Behind a proxy, the name can change without a token.
+ * @param {string} name
+ */
+function noteUser(name) {
+  const user = `${session.token} ${name}`;
+  if (user === session.user) return;
+  session.user = user;
+  closeDialog();
+  dismissToast();
+}
+
 function view() {
-  if (session.needsToken) return signIn();
-  const whoAmI = read("GET /api/whoami", {}, { everyMs: 30_000 });
+  const whoAmI = session.needsToken ? undefined : read("GET /api/whoami", {}, { everyMs: 30_000 });
+  noteUser(whoAmI?.data?.caller?.name ?? "");
+  if (!whoAmI) return signIn();
   setCurrentUser(whoAmI);
   if (whoAmI.pending) return h("main.loading", {}, h("h1.unseen", {}, "Loading"));
   if (may("GetStatus")) return frame();
@@ -36,7 +50,6 @@ function draw() {
   document.title = `${document.querySelector("h1")?.textContent} · raftsched`;
   if (place() !== drawnPlace) {
     drawnPlace = place();
-    closeDialog();
     scrollTo(0, 0);
     document.querySelector("main")?.focus({ preventScroll: true });
   }
@@ -44,7 +57,11 @@ function draw() {
   wantsSearch = false;
 }
 
-addEventListener("hashchange", redraw);
+// A dialog belongs to the view in which it was opened, and Back or Forward may change only that view's filters.
+addEventListener("hashchange", () => {
+  closeDialog();
+  draw();
+});
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || document.activeElement?.closest("input, textarea, select, dialog")) return;
   event.preventDefault();

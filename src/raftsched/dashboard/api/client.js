@@ -2,6 +2,7 @@
 // the OpenAPI document by tests/dashboard/tools/api_types.py.
 
 import { noteNodeTime } from "../lib/time.js";
+import { problemText } from "./problem-text.js";
 import { credentials, HOME, session, switchNode, useToken } from "./session.js";
 
 /** @typedef {keyof Api.Calls} Endpoint */
@@ -10,16 +11,19 @@ import { credentials, HOME, session, switchNode, useToken } from "./session.js";
  *   Options `workMs` is the time that the call may take in addition to the usual timeout.
  */
 
+export const MAX_PAGE_SIZE = 1000;
+
 const TIMEOUT_MS = 12_000;
 const NO_RESPONSE = 0;
 const NODE_FAILURES = [NO_RESPONSE, 502, 503, 504];
 
 /** An error response from the API. The status is 0 if no response arrived. */
 export class Problem extends Error {
-  /** @param {number} status @param {string} message */
-  constructor(status, message) {
+  /** @param {number} status @param {string} message @param {string} reason the API's name for the error */
+  constructor(status, message, reason = "") {
     super(message);
     this.status = status;
+    this.reason = reason;
   }
 }
 
@@ -40,7 +44,7 @@ export function asProblem(error) {
  */
 export async function call(endpoint, request, options = {}) {
   if (options.url) return send(options.url, endpoint, request, options);
-  const first = session.url;
+  const { url: first, token } = session;
   /** @type {Problem | undefined} */
   let failure;
   for (const url of new Set([first, ...session.memberUrls, HOME])) {
@@ -50,12 +54,33 @@ export async function call(endpoint, request, options = {}) {
       return parsed;
     } catch (error) {
       const problem = asProblem(error);
-      if (problem.status === 401) useToken("");
+      // The refusal of an earlier token, or of one that is only being tried, says nothing about the session's token.
+      const isCurrent = !options.token && token === session.token && !session.needsToken;
+      if (problem.status === 401 && isCurrent) useToken("", token && problem.message);
       if (options.signal?.aborted || !NODE_FAILURES.includes(problem.status)) throw problem;
       if (!failure?.status) failure = problem;
     }
   }
   throw failure;
+}
+
+/**
+ * Reads all pages of a list, with every change that the cluster has confirmed so far.
+ * @template {"GET /api/limits" | "GET /api/calendars"} E
+ * @param {E} endpoint @param {Api.Calls[E]["request"]} request
+ */
+export async function latestItems(endpoint, request) {
+  /** @type {Api.Calls[E]["response"]["items"][number][]} */
+  const items = [];
+  /** @type {string | null} */
+  let cursor = null;
+  do {
+    /** @type {Api.Calls[E]["response"]} */
+    const page = await call(endpoint, { ...request, limit: MAX_PAGE_SIZE, cursor, linearizable: true });
+    items.push(...page.items);
+    cursor = page.next_cursor;
+  } while (cursor);
+  return items;
 }
 
 /** @param {string} url @param {string} endpoint @param {object} request @param {Options} options */
@@ -83,7 +108,7 @@ async function send(url, endpoint, request, { token, signal, headers, workMs = 0
     throw new Problem(response.status, `The response (HTTP ${response.status}) does not come from a node.`);
   }
   const parsed = decode(text);
-  if (!response.ok) throw new Problem(response.status, parsed.detail);
+  if (!response.ok) throw new Problem(response.status, problemText(parsed), parsed.reason);
   return parsed;
 }
 

@@ -10,6 +10,10 @@ export const HOME = new URL(".", location.href).href.slice(0, -1);
 export const session = {
   token: sessionStorage.getItem(TOKEN_KEY) ?? "",
   needsToken: false,
+  /** Why a node has refused the latest token, for the sign-in page. */
+  refusal: "",
+  /** Identifies the user for whom the page was last drawn. main.js sets it. */
+  user: "",
   /** The node that calls go to. */
   url: HOME,
   /** @type {string[]} the nodes to try if that node fails */
@@ -18,11 +22,12 @@ export const session = {
   previousUrl: "",
 };
 
-/** @param {string} token the empty string signs out */
-export function useToken(token) {
+/** @param {string} token the empty string signs out @param {string} refusal */
+export function useToken(token, refusal = "") {
   sessionStorage.setItem(TOKEN_KEY, token);
   session.token = token;
   session.needsToken = !token;
+  session.refusal = refusal;
   redraw();
 }
 

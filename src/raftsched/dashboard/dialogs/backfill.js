@@ -14,9 +14,12 @@ import { jobName } from "../ui/names.js";
 export function openBackfillDialog(job) {
   const form = { start: wallTime(now() - 7 * DAY_MS).slice(0, -3), end: wallTime(now()).slice(0, -3), seconds: "1" };
   const range = () => ({ job_id: job.job_id, start: fromWallTime(form.start), end: fromWallTime(form.end) });
-  const time = { type: "datetime-local", required: true, max: "9999-01-01T00:00", hint: userZone() };
+  const time = { type: "datetime-local", required: true, max: "9999-01-01T00:00" };
   const body = () => [
-    fields(field("From", form, "start", time), field("Until", form, "end", time)),
+    fields(
+      field("From", form, "start", { ...time, hint: `${userZone()}. A tick at this time is included.` }),
+      field("Until", form, "end", { ...time, hint: `${userZone()}. A tick at this time is excluded.` }),
+    ),
     field("Seconds between runs", form, "seconds", { type: "number", min: 0.1, step: 0.1, required: true }),
     form.start &&
       form.end &&

@@ -1,5 +1,6 @@
 // The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
-// Items that are created after the count are not affected.
+// Items that are created after the count are not affected. The user cannot confirm before the list behind the dialog
+// shows the same filter.
 
 import { change } from "../api/change.js";
 import { asProblem, call } from "../api/client.js";
@@ -12,11 +13,17 @@ import { action } from "../ui/action.js";
 import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
+import { isLevelKnown } from "../ui/job-search.js";
 import { code, facts, notice } from "../ui/layout.js";
 import { conditions } from "../ui/selection.js";
+import { WITHOUT_A_STEP } from "./end-job.js";
 import { noteField } from "./pause.js";
 
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
+/**
+ * What a button acts on: a filter, and a function that reads the list which shows the filter's matches.
+ * @typedef {Selection & {list: () => import("../api/readings.js").Reading<{items: object[], next_cursor: string | null}>}} Listed
+ */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
 export const STARTS_OVER =
@@ -67,19 +74,21 @@ const SINGLE_CALLS = {
 };
 
 /**
- * Returns the button that opens the dialog.
- * @param {string} label @param {keyof typeof KINDS} kind @param {Selection} selection
+ * Returns the button that opens the dialog. The meaning of a search depends on the cluster's level, so the button waits
+ * for that, as the list does.
+ * @param {string} label @param {keyof typeof KINDS} kind @param {Listed} listed
  * @param {string} [about] a description of the selection, for a filter that is not readable by itself
  */
-export function bulkAction(label, kind, selection, about) {
-  return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, selection, about), {
+export function bulkAction(label, kind, listed, about) {
+  if (!isLevelKnown()) return undefined;
+  return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, listed, about), {
     variant: KINDS[kind].final ? "bad" : undefined,
     about,
   });
 }
 
-/** @param {keyof typeof KINDS} kind @param {Selection} selection @param {string} [about] */
-async function openBulkDialog(kind, selection, about) {
+/** @param {keyof typeof KINDS} kind @param {Listed} listed @param {string} [about] */
+async function openBulkDialog(kind, { list, ...selection }, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
   const form = { note: "", start: "", count: "" };
@@ -95,6 +104,13 @@ async function openBulkDialog(kind, selection, about) {
   const matches = new Map();
   let searched = 0;
   const total = () => counted.data?.expected ?? 0;
+  const isCounting = () => counted.pending || !list().pages;
+  const problem = () => counted.problem ?? (list().pages ? undefined : list().problem);
+  function mayEndSteps() {
+    const { data } = list();
+    const ends = kind === "CANCEL_JOBS" || kind === "DELETE_JOBS";
+    return ends && !isCounting() && !!(data?.next_cursor || data?.items.some((job) => Reflect.get(job, "step")));
+  }
   // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
   const needsCount = () => !!wanted?.text && matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
   const body = () => [
@@ -103,17 +119,14 @@ async function openBulkDialog(kind, selection, about) {
     h(
       "div",
       { role: "status" },
-      counted.problem
-        ? notice("bad", sentence(counted.problem.message))
-        : notice(
-            final ? "warn" : "busy",
-            `${counted.pending ? "Counting…" : "Found"} ${plural(total(), noun)}`,
-            effect,
-          ),
+      problem()
+        ? notice("bad", sentence(problem()?.message ?? ""))
+        : notice(final ? "warn" : "busy", `${isCounting() ? "Counting…" : "Found"} ${plural(total(), noun)}`, effect),
     ),
     counted.pending &&
       searched > 0 &&
       h("div.row.muted.searching", {}, meter("Searched", searched), `${Math.floor(searched * 100)} %`),
+    mayEndSteps() && h("p", {}, `This includes any step of a workflow that matches. ${WITHOUT_A_STEP}`),
     matches.size > 0 && examples(matches, total(), noun),
     !counted.pending &&
       needsCount() &&
@@ -132,7 +145,7 @@ async function openBulkDialog(kind, selection, about) {
     verb: `${verb} them`,
     final,
     body,
-    ready: () => !counted.pending && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
+    ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs),
   });
   try {

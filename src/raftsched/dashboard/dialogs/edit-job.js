@@ -1,15 +1,16 @@
 // The dialog that edits a job. It compares the next ticks before and after the edit, and sends only the changed fields.
 
 import { change } from "../api/change.js";
+import { call } from "../api/client.js";
 import { h } from "../lib/dom.js";
 import { fromWallTime, userZone, wallTime } from "../lib/time.js";
 import { scheduleOf } from "../panels/coming-ticks.js";
 import { comparison } from "../panels/comparison.js";
 import { dataOf, payloadFields } from "../ui/data.js";
-import { openDialog } from "../ui/dialog.js";
 import { field, fields } from "../ui/fields.js";
 import { jobName } from "../ui/names.js";
 import { showToast } from "../ui/toast.js";
+import { openEditor } from "./editor.js";
 
 /** @typedef {ReturnType<typeof formOf>} Form */
 
@@ -20,28 +21,59 @@ const OVERLAPS = {
   REPLACE: "Replace the old run",
 };
 
-/** @param {Api.Job} job */
-export function openEditDialog(job) {
-  const form = formOf(job);
-  const recurs = job.type === "recurring";
-  const body = () =>
-    h(
-      "div.editor",
-      {},
-      h("div.stack", {}, inputs(job, form)),
-      recurs && h("div.stack", {}, comparison(job, editedSchedule(job, form))),
-    );
-  async function submit() {
-    await change("PATCH /api/jobs/{job_id}", { job_id: job.job_id, etag: job.etag, ...changes(job, form) });
-    showToast("Saved.");
-  }
-  const ready = () => JSON.stringify(form) !== JSON.stringify(formOf(job));
-  openDialog({ title: `Edit ${jobName(job)}`, verb: "Save", broad: recurs, body, submit, ready });
+const LABELS = {
+  expression: "Cron expression",
+  zone: "Time zone",
+  every: "Interval in seconds",
+  runAt: "Runs at",
+  queue: "Queue",
+  priority: "Priority",
+  attempts: "Attempts",
+  timeout: "Run timeout in seconds",
+  overlap: "If runs overlap",
+  payload: "Payload",
+};
+
+/** @param {Api.Job} shown */
+export function openEditDialog(shown) {
+  const { job_id } = shown;
+  const recurs = shown.type === "recurring";
+  return openEditor({
+    title: `Edit ${jobName(shown)}`,
+    noun: "job",
+    broad: recurs,
+    load: async () => [await latestJob(shown)],
+    find: ([job]) => job,
+    formOf: (job = shown) => formOf(job),
+    labels: LABELS,
+    body: (form, job = shown) =>
+      h("div.editor", {}, h("div.stack", {}, inputs(job, form)), recurs && h("div.stack", {}, preview(job, form))),
+    ready: (form, job = shown) => JSON.stringify(form) !== JSON.stringify(formOf(job)),
+    async save(form, job = shown) {
+      const changed = changes(job, form);
+      if (Object.keys(changed).length) await change("PATCH /api/jobs/{job_id}", { job_id, etag: job.etag, ...changed });
+      showToast("Saved.");
+    },
+  });
+}
+
+/** @param {Api.Job} job @returns {Promise<Api.Job>} */
+export const latestJob = ({ job_id }) => call("GET /api/jobs/{job_id}", { job_id, by: "id", linearizable: true });
+
+/**
+ * Compares the ticks in the edited time zone, in which the user reads the expression.
+ * @param {Api.Job} job @param {Form} form
+ */
+function preview(job, form) {
+  const edited = editedSchedule(job, form);
+  return comparison({ ...job, cron: edited.cron }, edited);
 }
 
 /** @param {Api.Job} job */
 function formOf(job) {
   return {
+    // It has no input. With it, a change of a setting that the form lacks is a conflict too.
+    etag: job.etag,
     expression: job.cron?.expression ?? "",
     zone: job.cron?.time_zone ?? "",
     every: job.interval?.every?.slice(0, -1) ?? "",
@@ -60,23 +92,27 @@ function inputs(job, form) {
   const number = { type: "number", required: true };
   return [
     fields(
-      job.cron && field("Cron expression", form, "expression", { required: true }),
-      job.cron && field("Time zone", form, "zone", { list: "zones" }),
-      job.interval && field("Interval in seconds", form, "every", { ...number, min: 1, step: "any" }),
+      job.cron && field(LABELS.expression, form, "expression", { required: true }),
+      job.cron && field(LABELS.zone, form, "zone", { list: "zones" }),
+      job.interval && field(LABELS.every, form, "every", { ...number, min: 1, step: "any" }),
       job.run_at &&
-        field(`Runs at (${userZone()})`, form, "runAt", {
+        field(`${LABELS.runAt} (${userZone()})`, form, "runAt", {
           type: "datetime-local",
           step: 1,
           max: "9999-01-01T00:00",
           required: true,
         }),
-      field("Queue", form, "queue", { required: true }),
-      field("Priority", form, "priority", { ...number, min: 0, max: 9 }),
-      field("Attempts", form, "attempts", { ...number, min: 1 }),
-      field("Run timeout in seconds", form, "timeout", { type: "number", min: 0, step: "any", placeholder: "None" }),
-      job.overlap && field("If runs overlap", form, "overlap", { choices: OVERLAPS }),
+      field(LABELS.queue, form, "queue", { required: true }),
+      field(LABELS.priority, form, "priority", { ...number, min: 0, max: 9 }),
+      field(LABELS.attempts, form, "attempts", { ...number, min: 1 }),
+      field(LABELS.timeout, form, "timeout", { type: "number", min: 0, step: "any", placeholder: "None" }),
+      job.overlap &&
+        field(LABELS.overlap, form, "overlap", {
+          choices: OVERLAPS,
+          hint: job.overlap_limit ? `Another policy resets the overlap limit of ${job.overlap_limit}.` : undefined,
+        }),
     ),
-    field("Payload", form, "payload", { rows: 8, hint: dataOf(job, "payload")?.form }),
+    field(LABELS.payload, form, "payload", { rows: 8, hint: dataOf(job, "payload")?.form }),
     h(
       "datalist",
       { id: "zones" },
@@ -89,7 +125,7 @@ function inputs(job, form) {
 function editedSchedule(job, form) {
   return {
     ...scheduleOf(job),
-    cron: job.cron && { ...job.cron, expression: form.expression, time_zone: form.zone },
+    cron: job.cron && { ...job.cron, expression: form.expression, time_zone: form.zone || "UTC" },
     interval: job.interval && { ...job.interval, every: `${form.every || 0}s` },
   };
 }

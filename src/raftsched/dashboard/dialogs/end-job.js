@@ -1,8 +1,11 @@
 // The dialog that cancels or deletes a job. The cluster rejects both while an execution of the job is running, so the
-// dialog offers to cancel that execution first. Only a parent can be cancelled while it runs.
+// dialog offers to cancel that execution first. Only a parent can be cancelled while it runs. For a step of a
+// workflow, the dialog names the steps that depend on it.
 
 import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
+import { count, listed } from "../lib/format.js";
 import { unfinishedExecutions } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { closeDialog, openDialog } from "../ui/dialog.js";
@@ -10,6 +13,11 @@ import { notice } from "../ui/layout.js";
 import { jobName } from "../ui/names.js";
 import { showToast } from "../ui/toast.js";
 import { confirmationDialog } from "./final.js";
+
+export const WITHOUT_A_STEP =
+  "A workflow continues without a step that is cancelled or deleted. Its later steps run without that step's work, " +
+  "or never run, as their dependency rules say.";
+const NAMED_STEPS = 5;
 
 /** @param {"Cancel" | "Delete"} verb @param {Api.Job} job @param {string} effect @param {() => Promise<unknown>} submit */
 export function endJob(verb, job, effect, submit) {
@@ -20,12 +28,24 @@ export function endJob(verb, job, effect, submit) {
     );
   const body = () => {
     const run = running();
-    return [confirmation.body(), run && offer(run, job, verb)];
+    return [confirmation.body(), job.step && stepWarning(job), run && offer(run, job, verb)];
   };
   return action(verb, `${verb}Job`, () => openDialog({ ...confirmation, body, ready: () => !running() }), {
     variant: "bad",
     about: jobName(job),
   });
+}
+
+/** @param {Api.Job} job */
+function stepWarning({ workflow_id, workflow_name, step }) {
+  const { data } = read("GET /api/workflows/{workflow_id}/run", { workflow_id, by: "id" }, { all: true, once: true });
+  const later = data?.nodes.filter(({ depends_on }) => depends_on.includes(step)).map(({ name }) => name) ?? [];
+  const names = later.slice(0, NAMED_STEPS);
+  if (later.length > NAMED_STEPS) names.push(`${count(later.length - NAMED_STEPS)} more`);
+  return notice("warn", `This job is a step of the workflow ${workflow_name || workflow_id}.`, [
+    later.length > 0 && `It is an upstream of ${listed(names)}. `,
+    WITHOUT_A_STEP,
+  ]);
 }
 
 /**

@@ -1,9 +1,10 @@
 // The "Run now" dialog. It triggers a job, optionally with another payload, and navigates to the new execution. It
-// warns if the job already has an unfinished execution.
+// warns if the work may be done twice: the job has an unfinished execution, or is a one-off that is still to run.
 
 import { change } from "../api/change.js";
 import { may } from "../api/rights.js";
 import { navigate } from "../lib/route.js";
+import { moment } from "../lib/time.js";
 import { isWaiting, retryJob, unfinishedExecutions } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { dataOf, payloadFields } from "../ui/data.js";
@@ -38,6 +39,7 @@ export function openTriggerDialog(job, payload = dataOf(job, "payload")) {
     if (execution_id) navigate(`runs/${execution_id}`);
   }
   const body = () => [
+    stillToRun(job),
     warning(job),
     may(WITH_PAYLOAD) &&
       field("Payload", form, "payload", {
@@ -48,6 +50,17 @@ export function openTriggerDialog(job, payload = dataOf(job, "payload")) {
   ];
   const ready = () => !!(unfinishedExecutions(job).data || unfinishedExecutions(job).problem);
   openDialog({ title: `Run ${jobName(job)} now`, verb: "Run now", body, submit, ready });
+}
+
+/** @param {Api.Job} job */
+function stillToRun({ type, status, next_run_at }) {
+  if (type === "recurring") return undefined;
+  const when = {
+    SCHEDULED: `on ${moment(next_run_at ?? 0)}. To run it only once, change its time with Edit instead`,
+    PAUSED: "once it is resumed",
+    BLOCKED: "once its upstreams allow it",
+  }[String(status)];
+  return when && notice("warn", "The job will run twice.", `This is an extra run. The job still runs ${when}.`);
 }
 
 /** @param {Api.Job} job */

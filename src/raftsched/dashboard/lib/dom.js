@@ -102,11 +102,18 @@ function update(drawn, view) {
   drawn.view = view;
 }
 
+/**
+ * Whether an input shows the value already. Assigning it again would erase a half-typed date or number, or the space
+ * that the user has just typed after a word.
+ * @param {HTMLInputElement} input @param {unknown} value
+ */
+const shows = (input, value) =>
+  input.value === value || (input === document.activeElement && input.value.trim() === value);
+
 /** @param {HTMLElement} element @param {string} name @param {unknown} value */
 function setProp(element, name, value) {
   if (name === "key" || name === "mounted") return;
-  // Assigning an input's current value again would erase a half-typed date or number.
-  if (name === "value" && element instanceof HTMLInputElement && element.value === value) return;
+  if (name === "value" && element instanceof HTMLInputElement && shows(element, value)) return;
   if (name === "style") Object.assign(element.style, value);
   else if (PROPERTIES.test(name)) Reflect.set(element, name, value ?? null);
   else if (value === undefined || (value === false && !name.startsWith("aria-"))) element.removeAttribute(name);

@@ -1,4 +1,4 @@
-// Schedules a redraw of the page, at most once per animation frame.
+// Redraws the page: at once if the user changes the view or a form, and otherwise at most once per animation frame.
 
 // Redraws are deferred while a pointer is pressed, because they could move a button away before the release. Browsers
 // do not report every release, so the deferral ends after this time.
@@ -19,6 +19,12 @@ export function drawWith(drawPage) {
   });
   draw();
 }
+
+/**
+ * Draws the page before the next event is handled. A button acts on the view for which it was drawn, so a change of the
+ * view cannot wait for the next frame: a click could come first.
+ */
+export const drawNow = () => draw();
 
 export function redraw() {
   if (requested) return;

@@ -1,6 +1,6 @@
 // Stores the current view in the URL's fragment, as in #/jobs/42?day=2026-03-29, so that every view has a link.
 
-import { redraw } from "./redraw.js";
+import { drawNow } from "./redraw.js";
 
 /** @typedef {Record<string, string | undefined>} Query */
 
@@ -37,7 +37,7 @@ export function hrefWith(changes) {
  */
 export function updateQuery(changes) {
   history.replaceState(null, "", hrefWith(changes));
-  redraw();
+  drawNow();
 }
 
 /** @param {string} path @param {Query} [query] */

@@ -1,14 +1,13 @@
 // The Calendars page: the calendars of days that schedules avoid, and the coming daylight saving changes.
 
-import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { may, ownNamespace } from "../api/rights.js";
-import { openCalendarDialog } from "../dialogs/calendar.js";
+import { deleteCalendar, openCalendarDialog, windowText } from "../dialogs/calendar.js";
 import { irreversibleAction } from "../dialogs/final.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
-import { day, moment, ms, now, wallTime } from "../lib/time.js";
+import { day, ms, now, wallTime } from "../lib/time.js";
 import { clockChanges } from "../panels/clock-changes.js";
 import { action } from "../ui/action.js";
 import { exactFilter } from "../ui/filters.js";
@@ -19,8 +18,9 @@ import { table, twoLines } from "../ui/table.js";
 const SHOWN_DAYS = 4;
 
 export function calendarsPage() {
-  const { namespace = ownNamespace() || "default", cursor } = route().query;
-  const reading = read("GET /api/calendars", { namespace, limit: PAGE_SIZE, cursor }, { everyMs: 9000 });
+  const { cursor } = route().query;
+  const namespace = route().query.namespace || ownNamespace() || "default";
+  const reading = read("GET /api/calendars", { namespace, limit: PAGE_SIZE, cursor }, { everyMs: 9000, typed: true });
   return [
     heading("Calendars", {
       detail: "Holidays, freezes and clock changes",
@@ -56,9 +56,7 @@ export function calendarsPage() {
 function coming({ dates, windows }) {
   const today = wallTime(now()).slice(0, 10);
   const all = [
-    ...windows
-      .filter(({ end }) => ms(end ?? 0) > now())
-      .map(({ start, end }) => `${moment(start ?? 0)} to ${moment(end ?? 0)}`),
+    ...windows.filter(({ end }) => ms(end ?? 0) > now()).map(windowText),
     ...dates.filter((date) => date >= today).map((date) => day(date, "UTC")),
   ];
   const rest = all.slice(SHOWN_DAYS);
@@ -72,9 +70,9 @@ function coming({ dates, windows }) {
 function actions(calendar) {
   const { namespace, name } = calendar;
   return [
-    action("Edit", "PutCalendar", () => openCalendarDialog(namespace, calendar), { about: name }),
+    action("Edit", "PutCalendar", () => openCalendarDialog(namespace, name), { about: name }),
     irreversibleAction("Delete", "DeleteCalendar", name, "The calendar is removed, unless a schedule uses it.", () =>
-      change("DELETE /api/calendars/{name}", { namespace, name }),
+      deleteCalendar(calendar),
     ),
   ];
 }

@@ -40,7 +40,7 @@ function statusChoices(kind) {
 }
 
 export function executionsPage() {
-  const { q, namespace, handler, queue, cause, parent, cursor } = route().query;
+  const { q, namespace, handler, queue, cause, error_contains, parent, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
     ...searchFields(),
@@ -49,28 +49,22 @@ export function executionsPage() {
     queue,
     parent_job_id: parent,
     failure_group: cause,
+    error_contains,
     since: since(isSearching()),
     statuses: kind ? STATUSES[kind] : undefined,
     unresolved: kind === "unresolved",
   };
-  const reading = read(
-    "GET /api/executions",
-    {
-      ...asQuery(executions),
-      waiting_flows: kind === "flows_waiting" || undefined,
-      limit: PAGE_SIZE,
-      cursor,
-      ...previews(),
-    },
-    { typed: true, waits: !isLevelKnown(), ...searchOptions() },
-  );
+  const page = { waiting_flows: kind === "flows_waiting" || undefined, limit: PAGE_SIZE, cursor, ...previews() };
+  const options = { typed: true, waits: !isLevelKnown(), ...searchOptions() };
+  const list = () => read("GET /api/executions", { ...asQuery(executions), ...page }, options);
+  const reading = list();
   // A bulk action cannot select the waiting flows: it would also cancel the executions that only snooze.
   const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
     heading("Executions", {
       detail: "The executions of all jobs, newest first",
-      actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
+      actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions, list }),
     }),
     filters(
       jobSearch(),
@@ -80,6 +74,7 @@ export function executionsPage() {
       exactFilter("queue"),
       exactFilter("namespace"),
       chip("cause"),
+      chip("error_contains"),
       chip("parent"),
     ),
     bulkProgress(),

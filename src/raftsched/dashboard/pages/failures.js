@@ -40,11 +40,11 @@ export function failuresPage() {
     failure_group: cause,
     since: since(isSearching(JOB)),
   };
-  const reading = read(
-    "GET /api/failure-groups",
-    { ...asQuery(executions), ...previews(), ...ranked() },
-    { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) },
-  );
+  const request = { ...asQuery(executions), ...previews(), ...ranked() };
+  const options = { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) };
+  const list = () => read("GET /api/failure-groups", request, options);
+  const reading = list();
+  const listed = { executions, list };
   const groups = mergedGroups(reading.data?.items ?? []);
   const rarer = (reading.data?.totals?.groups ?? groups.length) - SHOWN_GROUPS;
   const isFiltered = Object.values(executions).some(Boolean);
@@ -52,8 +52,8 @@ export function failuresPage() {
     heading("Failures", {
       detail: "Dead letters have failed permanently, and stay until they are replayed or discarded",
       actions: groups.some(({ dead_letters }) => dead_letters) && [
-        bulkAction("Replay all", "REPLAY_DEAD_LETTERS", { executions }),
-        bulkAction("Discard all", "DISCARD_DEAD_LETTERS", { executions }),
+        bulkAction("Replay all", "REPLAY_DEAD_LETTERS", listed),
+        bulkAction("Discard all", "DISCARD_DEAD_LETTERS", listed),
       ],
     }),
     filters(
@@ -75,7 +75,7 @@ export function failuresPage() {
           "Replay and Discard count all matches before they act.",
         ),
       stillCounting(totals),
-      groups.slice(0, SHOWN_GROUPS).map((group) => groupCard(group, executions)),
+      groups.slice(0, SHOWN_GROUPS).map((group) => groupCard(group, listed)),
       rarer > 0 && h("p.muted", {}, `Search to see ${plural(rarer, "rarer cause")}.`),
       !groups.length && !next_cursor && sheet(isFiltered ? noMatch() : empty("Nothing is failing")),
     ]),
@@ -88,8 +88,8 @@ function noMatch() {
   return empty("No failure matches", text && inErrors);
 }
 
-/** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection["executions"]} where */
-function groupCard(group, where) {
+/** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Listed} listed */
+function groupCard(group, listed) {
   const { id, error_class, pattern, count: total, dead_letters, first_time, last_time, steps, example } = group;
   const message = latestMessage(group);
   const like = /\p{L}/u.test(pattern) && ` like “${pattern}”`;
@@ -108,7 +108,7 @@ function groupCard(group, where) {
         dead_letters > 0 && h("span.badge.bad", {}, plural(dead_letters, "dead letter")),
         total > dead_letters && h("span.badge.warn", {}, `${count(total - dead_letters)} retrying`),
       ),
-      h("div.row", {}, groupActions(group, where)),
+      h("div.row", {}, groupActions(group, listed)),
     ),
     message && h("pre", {}, message),
     total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)}`, like),
@@ -132,6 +132,7 @@ function groupCard(group, where) {
           ...route().query,
           [JOB]: undefined,
           q: searchedText(JOB),
+          error_contains: route().query.q,
           cause: id,
           status: "unresolved",
         }),

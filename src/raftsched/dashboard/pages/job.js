@@ -2,7 +2,7 @@
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
-import { openEditDialog } from "../dialogs/edit-job.js";
+import { latestJob, openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
 import { openPauseDialog } from "../dialogs/pause.js";
 import { isReplayable, replayAction } from "../dialogs/replay.js";
@@ -77,8 +77,11 @@ function actions(job) {
   const name = jobName(job);
   const isOpen = STILL_TO_RUN.includes(status ?? "");
   const pause = () =>
-    openPauseDialog(name, "The job does not fire until it is resumed. Executions in progress continue.", (note) =>
-      change("POST /api/jobs/{job_id}:pause", { job_id, note }),
+    openPauseDialog(
+      name,
+      "The job does not fire until it is resumed. Executions in progress continue.",
+      (note) => change("POST /api/jobs/{job_id}:pause", { job_id, note }),
+      async () => (await latestJob(job)).pause_note,
     );
   const unfinished = unfinishedExecutions(job).data?.items ?? [];
   const retries = unfinished.some(isWaiting);

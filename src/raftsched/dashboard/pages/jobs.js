@@ -19,6 +19,7 @@ import {
   isLevelKnown,
   isSearching,
   jobSearch,
+  namedValue,
   previews,
   searchFields,
   searchOptions,
@@ -67,6 +68,7 @@ export function jobsPage() {
     namespace,
     handler,
     queue,
+    labels: namedValue(label),
     parent_job_id: parent,
     status: chosen("status", STATUSES),
     last_outcomes: outcome && [outcome],
@@ -74,14 +76,11 @@ export function jobsPage() {
   const orders = isSearching() ? SEARCH_ORDERS : ORDERS;
   const order = isSearching() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);
   const page = { order, recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor, ...previews() };
-  const reading = read(
-    "GET /api/jobs",
-    { ...asQuery(where), ...page, labels: label ? [label] : [] },
-    { typed: true, everyMs: 3000, waits: !isLevelKnown(), ...searchOptions() },
-  );
-  const [key, ...value] = label?.split("=") ?? [];
-  const selection = { jobs: { ...where, labels: label ? { [key]: value.join("=") } : undefined } };
-  const isFiltered = Object.values(selection.jobs).some(Boolean);
+  const options = { typed: true, everyMs: 3000, waits: !isLevelKnown(), ...searchOptions() };
+  const list = () => read("GET /api/jobs", { ...asQuery(where), ...page }, options);
+  const reading = list();
+  const selection = { jobs: where, list };
+  const isFiltered = Object.values(where).some(Boolean);
   const total = ownNamespace() ? undefined : status().data?.jobs;
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [

@@ -70,7 +70,11 @@ export function causeTable(groups, { totals, next_cursor }, shown = groups) {
         ["Workers", (group) => failedWorkers(group) ?? NOTHING],
         may("ReplayDeadLetters") && [
           "Actions",
-          (group) => groupActions(group, { namespace: group.task ? group.example?.namespace : undefined }),
+          (group) =>
+            groupActions(group, {
+              executions: { namespace: group.task ? group.example?.namespace : undefined },
+              list: () => largestCauses().reading,
+            }),
           "actions",
         ],
       ],
@@ -148,11 +152,11 @@ export function failedWorkers({ workers, worker_count, handlers }) {
 }
 
 /**
- * Returns the buttons for the dead letters of a group that also match `where`.
- * @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection["executions"]} where
+ * Returns the buttons for the dead letters of a group that also match the list's filter.
+ * @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Listed} listed
  */
-export function groupActions(group, where) {
-  const selection = { executions: { ...where, failure_group: group.id } };
+export function groupActions(group, { executions, list }) {
+  const selection = { executions: { ...executions, failure_group: group.id }, list };
   const about = `${taskName(group)}: ${causeText(group)}`;
   return (
     group.dead_letters > 0 && [

@@ -2,6 +2,7 @@
 
 import { asProblem } from "../api/client.js";
 import { may } from "../api/rights.js";
+import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { showToast } from "./toast.js";
@@ -17,10 +18,12 @@ export function action(label, needs, act, { variant, about } = {}) {
     if (button.ariaDisabled || clicks > 1) return;
     // The attribute `disabled` would remove the focus from the button.
     button.ariaDisabled = "true";
+    const { user } = session;
     try {
       await act();
     } catch (error) {
-      showToast(sentence(asProblem(error).message), "bad");
+      const { message } = asProblem(error);
+      if (session.user === user) showToast(sentence(message), "bad");
     } finally {
       button.ariaDisabled = null;
     }

@@ -1,6 +1,8 @@
-// A modal dialog with a form. If the API rejects the change, the dialog stays open and keeps its input.
+// A modal dialog with a form. If the API rejects the change, the dialog stays open and keeps its input. The
+// error is shown until the user changes the input.
 
 import { asProblem } from "../api/client.js";
+import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
@@ -27,19 +29,28 @@ let openedCount = 0;
  * @param {DialogOptions} options
  */
 export function openDialog(options) {
+  current?.closed.abort();
   current = { ...options, key: ++openedCount, closed: new AbortController() };
   redraw();
   return current.closed.signal;
 }
 
-export const closeDialog = () => document.querySelector("dialog")?.close();
+export function closeDialog() {
+  // Unlike a removal of the element, this returns the focus to the button that opened the dialog.
+  document.querySelector("dialog")?.close();
+  current?.closed.abort();
+  current = undefined;
+  redraw();
+}
 
 export function dialog() {
   if (!current) return undefined;
   const shown = current;
   const onclose = () => {
-    shown.closed.abort();
-    if (current === shown) current = undefined;
+    if (current === shown) closeDialog();
+  };
+  const oninput = () => {
+    shown.refusal = undefined;
     redraw();
   };
   /** @param {Event} event */
@@ -48,13 +59,13 @@ export function dialog() {
     if (!shown.busy) submit(shown);
   };
   /** @param {HTMLDialogElement} element */
-  const mounted = (element) => element.showModal();
+  const mounted = (element) => element.isConnected && element.showModal();
   return h(
     "dialog",
     { key: shown.key, class: shown.broad && "broad", "aria-label": shown.title, mounted, onclose },
     h(
       "form.stack",
-      { onsubmit },
+      { onsubmit, oninput, onkeydown: ignoreRepeat },
       h("h2", {}, shown.title),
       shown.body(),
       h(
@@ -67,7 +78,12 @@ export function dialog() {
           h("button", { type: "button", onclick: closeDialog }, "Close"),
           h(
             "button.primary",
-            { class: shown.final && "bad", disabled: shown.ready?.() === false, "aria-disabled": shown.busy },
+            {
+              class: shown.final && "bad",
+              disabled: shown.ready?.() === false,
+              "aria-disabled": shown.busy,
+              onclick: ignoreRepeat,
+            },
             shown.verb,
           ),
         ),
@@ -76,16 +92,27 @@ export function dialog() {
   );
 }
 
+/**
+ * Keeps a double click, or an Enter key that is held down, from submitting again before the user has read the response.
+ * @param {MouseEvent | KeyboardEvent} event
+ */
+function ignoreRepeat(event) {
+  const repeats = "key" in event ? event.key === "Enter" && event.repeat : event.detail > 1;
+  if (repeats && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+}
+
 /** @param {NonNullable<typeof current>} shown */
 async function submit(shown) {
+  const { user } = session;
   shown.busy = true;
+  shown.refusal = undefined;
   redraw();
   try {
     await shown.submit();
     if (current === shown) closeDialog();
   } catch (error) {
     shown.refusal = sentence(asProblem(error).message);
-    if (current !== shown) showToast(shown.refusal, "bad");
+    if (current !== shown && session.user === user) showToast(shown.refusal, "bad");
   } finally {
     shown.busy = false;
     redraw();

@@ -1,22 +1,28 @@
 // Labelled fields for forms.
 
 import { h } from "../lib/dom.js";
-import { redraw } from "../lib/redraw.js";
+import { drawNow } from "../lib/redraw.js";
 
 /** @import {Child, Props} from "../lib/dom.js" */
-/** @typedef {Props & {choices?: Record<string, string>, hint?: string}} Options */
+/**
+ * `verbatim` keeps the spaces around an input's text. By default they are dropped, since pasted names often have some.
+ * @typedef {Props & {choices?: Record<string, string>, hint?: string, verbatim?: boolean}} Options
+ */
 
 /**
  * Returns a <select> if there are `choices`, a <textarea> if there are `rows`, and an <input> otherwise.
  * @param {string} value @param {(value: string) => void} set @param {Options} options
  */
-export function control(value, set, { choices, ...props }) {
+export function control(value, set, { choices, verbatim, ...props }) {
+  const trims = !(choices || props.rows || verbatim);
   /** @param {{target: HTMLInputElement}} event */
-  const oninput = ({ target }) => set(target.value);
+  const oninput = ({ target }) => set(trims ? target.value.trim() : target.value);
   if (!choices) {
     return h(props.rows ? "textarea" : "input", {
       spellcheck: "false",
       autocapitalize: "none",
+      // For the browser, spaces are enough to fill a required input.
+      pattern: trims && !!props.required && ".*\\S.*",
       ...props,
       value,
       oninput,
@@ -37,7 +43,7 @@ export function field(label, form, name, { hint, ...options } = {}) {
   /** @param {string} value */
   const set = (value) => {
     form[name] = value;
-    redraw();
+    drawNow();
   };
   return h(
     "div.field",

@@ -1,4 +1,5 @@
-// The controls that filter a list. Their values are stored in the URL's query parameters.
+// The controls that filter a list. Their values are stored in the URL's query parameters, and nowhere else: each
+// keystroke updates the URL and draws the page. So a control never shows a value that the page's buttons lack.
 
 import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
@@ -13,7 +14,8 @@ export const filters = (...controls) => h("div.row.filters", { role: "search" },
 
 /** @param {string} label @param {string} name @param {import("./fields.js").Options} options */
 export function filter(label, name, options = {}) {
-  const props = { "aria-label": label, placeholder: !options.choices && label, ...options };
+  // `autocomplete` keeps the browser from restoring a value that the URL does not have, as it may after Back.
+  const props = { "aria-label": label, placeholder: !options.choices && label, autocomplete: "off", ...options };
   return control(route().query[name] ?? "", (value) => updateQuery({ [name]: value }), props);
 }
 
@@ -42,20 +44,12 @@ export function chosen(name, choices) {
 }
 
 /**
- * Returns an input for an exact-match filter, which is applied on Enter or when the input loses the focus.
+ * Returns an input for an exact-match filter.
  * @param {string} name
  */
 export function exactFilter(name, placeholder = words(name)) {
   if (name === "namespace" && ownNamespace()) return undefined;
-  /** @param {{target: HTMLInputElement}} event */
-  const onchange = ({ target }) => updateQuery({ [name]: target.value.trim() });
-  return h("input", {
-    "aria-label": words(name),
-    placeholder,
-    autocapitalize: "none",
-    value: route().query[name] ?? "",
-    onchange,
-  });
+  return filter(words(name), name, { placeholder });
 }
 
 const PERIODS = {

@@ -48,18 +48,22 @@ export const searchedText = (name = "q") => route().query[name]?.trim();
 export const isSearching = (name = "q") => !!(searchedText(name) || route().query.argument);
 
 /** Returns the filter fields for `jobSearch`. An argument is sent at any level: without it, more items would match. */
-export function searchFields(name = "q") {
-  const { argument } = route().query;
-  const [path, ...value] = argument?.split("=") ?? [];
-  return { arguments: argument ? { [path.trim()]: value.join("=").trim() } : undefined, ...textFields(name) };
+export const searchFields = (name = "q") => ({ arguments: namedValue(route().query.argument), ...textFields(name) });
+
+/** Turns "plan=pro" into {plan: "pro"}. @param {string | undefined} text */
+export function namedValue(text) {
+  const [name, ...value] = text?.split("=") ?? [];
+  return text ? { [name.trim()]: value.join("=").trim() } : undefined;
 }
 
 /**
- * Converts a filter with `searchFields` to the query of a list.
- * @template {{arguments?: Record<string, string>}} F @param {F} where
+ * Converts the filter of a bulk action to the query of its list. A list takes no condition from anywhere else, so that
+ * the action cannot lack one.
+ * @template {{arguments?: Record<string, string>, labels?: Record<string, string>}} F @param {F} where
  */
-export function asQuery({ arguments: wanted, ...others }) {
-  return { ...others, arguments: Object.entries(wanted ?? {}).map((pair) => pair.join("=")) };
+export function asQuery({ arguments: wanted, labels, ...others }) {
+  const pairs = (values = {}) => Object.entries(values).map((pair) => pair.join("="));
+  return { ...others, arguments: pairs(wanted), labels: pairs(labels) };
 }
 
 /** @param {string} name */

@@ -16,9 +16,11 @@ export const PAGE_SIZE = 50;
 const OLD_MS = 25_000;
 
 /** @template T @param {Reading<T>} reading @param {(data: T) => Child} show @returns {Child} */
-export function loaded({ data, problem, forbidden }, show) {
+export function loaded({ data, problem, forbidden, pages }, show) {
   if (forbidden) return FORBIDDEN;
-  if (!problem) return [undefined, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
+  // The styles dim what follows this marker: the response to an earlier filter.
+  const outdated = data && pages === 0 && h("span.outdated", { hidden: true });
+  if (!problem) return [outdated, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
   const retry = h("button", { type: "button", onclick: () => reload() }, "Try again");
   const mayBeTransient = ![400, 404, 422].includes(problem.status);
   const message = notice(

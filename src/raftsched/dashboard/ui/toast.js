@@ -16,12 +16,12 @@ let timer = 0;
 /** @param {Child} text @param {import("./layout.js").Tone} tone */
 export function showToast(text, tone = "good") {
   clearTimeout(timer);
-  message = notice(tone, text, undefined, h("button", { onclick: dismiss }, "Dismiss"));
-  if (tone === "good") timer = setTimeout(dismiss, SHOWN_MS);
+  message = notice(tone, text, undefined, h("button", { onclick: dismissToast }, "Dismiss"));
+  if (tone === "good") timer = setTimeout(dismissToast, SHOWN_MS);
   redraw();
 }
 
-function dismiss() {
+export function dismissToast() {
   message = undefined;
   redraw();
 }
