@@ -27,7 +27,7 @@ class Rule:
 
     # The caller needs any one of these roles.
     roles: tuple[int, ...]
-    # The call is read-only.
+    # The call is read-only, so the node may run it again.
     reads: bool = False
     # The call can cause jobs to run, so the caller's grant must include the queues of those jobs.
     runs: bool = False

@@ -1,8 +1,8 @@
 """The gRPC interceptor that wraps every call of every service.
 
-It limits the size of requests and the number of concurrent calls, has `Guard` (api/access/guard.py) authorize the
-caller, rejects unknown fields, and guards against late copies of a call (answers.py). It also converts exceptions to
-gRPC statuses, measures latency, and writes the access log.
+It limits the size of requests, the number of concurrent calls and the memory of responses. It has `Guard`
+(api/access/guard.py) authorize the caller, rejects unknown fields, and guards against late copies of a call
+(answers.py). It also converts exceptions to gRPC statuses, measures latency, and writes the access log.
 """
 
 import asyncio
@@ -20,12 +20,12 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
-from raftsched.api.access.required_roles import LONG_POLLS, PUBLISH_BROADCASTS, SEND_JOBS, UNCHECKED_PREFIX
+from raftsched.api.access.required_roles import LONG_POLLS, PUBLISH_BROADCASTS, SEND_JOBS, UNCHECKED_PREFIX, rule_of
 from raftsched.api.calls.answers import answer_once, may_undo
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
-from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
+from raftsched.api.calls.large_responses import LargeResponses
 from raftsched.api.calls.lasting_context import LastingContext
 from raftsched.api.calls.outcomes import serialize_outcomes
 from raftsched.api.calls.send_streams import SendStreams
@@ -126,7 +126,7 @@ class CallInterceptor(Interceptor):
             behaviour = partial(_retry_not_found, behaviour)
         if counted and may_undo(method):
             behaviour = partial(answer_once, self._gate, method, behaviour)
-        if method in READS_OF_VALUES:
+        if checked and not handler.response_streaming and rule_of(method).reads:
             behaviour = partial(self._large_responses.read, behaviour)
         if checked:
             behaviour = partial(_check_and_call, behaviour)

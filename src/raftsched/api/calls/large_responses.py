@@ -1,70 +1,96 @@
-"""Lets the reads of large payloads and results take turns. A response stays in memory until its caller has it."""
+"""Bounds the memory of the responses to reads. A response stays in memory until it has been sent.
+
+All clients share one budget, by a dynamic threshold, as the ports of a network switch share its buffer: a client may
+hold only a fraction of what is still free. So clients that stop reading never use the budget up, and large responses
+always leave room for smaller ones.
+"""
 
 import asyncio
+from collections import Counter, deque
+from dataclasses import dataclass, field
 from typing import Any
 
 from raftsched.api.access.guard import Behaviour
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.large_requests import LARGE_BYTES
 
-# The calls that may return a large payload or result. They change nothing, and so can be repeated.
-READS_OF_VALUES = (
-    "/raftsched.v1.BroadcastService/ReceiveBroadcasts",
-    "/raftsched.v1.ChildService/ListChildren",
-    "/raftsched.v1.DedupService/GetKeys",
-    "/raftsched.v1.DedupService/ListSetMembers",
-    "/raftsched.v1.ExecutionService/GetExecution",
-    "/raftsched.v1.ExecutionService/GetResult",
-    "/raftsched.v1.ExecutionService/WaitForResults",
-    "/raftsched.v1.JobService/GetJob",
-)
-AT_ONCE = 16
-# A turn ends after this time at the latest, so that a few slow callers cannot stop all others.
-LONGEST_TURN_S = 2.0
-# The most responses that are being sent, including those whose turn has ended.
-MAX_UNSENT = 48
+# A response up to this size is sent at once, and is not counted.
+SMALL_BYTES = 32 << 10
+# The process needs about three times as much, because serializing and sending copy a response.
+BUDGET_BYTES = 64 << 20
+# A client may hold the free part of the budget, divided by this.
+DIVISOR = 4
+
+
+@dataclass(slots=True)
+class _Turn:
+    """One call's claim on the budget. It lasts as long as the call's task, which also sends the response."""
+
+    # A gRPC connection, or the IP address of HTTP connections.
+    client: str
+    size_bytes: int
+    # Done once the budget counts `size_bytes`, or cancelled if the call has ended before.
+    granted: asyncio.Future[None] = field(default_factory=asyncio.Future)
 
 
 class LargeResponses:
-    """The turns of one server. Only the event loop uses it."""
+    """The budget of one server. Only the event loop uses it."""
 
     def __init__(self) -> None:
-        self._turns = asyncio.Semaphore(AT_ONCE)
-        self._unsent = asyncio.Semaphore(MAX_UNSENT)
-        # The tasks that count against `_unsent`. One HTTP request may make several reads, one after the other. It must
-        # not wait for a second turn, or enough such requests would all wait for each other.
-        self._admitted: set[asyncio.Task[Any]] = set()
+        # By the call's task. gRPC and aiohttp have one for each call.
+        self._turns: dict[asyncio.Task[Any], _Turn] = {}
+        # The bytes of the granted turns, in all and by client.
+        self._held_bytes = 0
+        self._held_by: Counter[str] = Counter()
+        # Each client's other turns, oldest first. No queue is empty.
+        self._waiting: dict[str, deque[_Turn]] = {}
+        self._will_grant = False
 
     async def read(self, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
-        """Runs a read. If its response is large and has to wait, it is dropped, and read again in its turn."""
+        """Runs a read. If the budget has no room for its response, that is dropped, and read again in its turn."""
         response = await behaviour(request, context)
-        if response.ByteSize() <= LARGE_BYTES or asyncio.current_task() in self._admitted:
+        size_bytes, task = response.ByteSize(), asyncio.current_task()
+        # One HTTP request may make several reads. If it waited for a second turn, it could wait for its own first.
+        if size_bytes <= SMALL_BYTES or task in self._turns:
             return response
-        if self._unsent.locked() or self._turns.locked():
-            response = None
-        await self._begin_turn()
-        return await behaviour(request, context) if response is None else response
-
-    async def _begin_turn(self) -> None:
-        """The turn ends with the current task: gRPC and aiohttp have one for each call, which sends the response."""
-        task = asyncio.current_task()
         assert task is not None
-        await self._unsent.acquire()
-        self._admitted.add(task)
-        task.add_done_callback(self._leave)
-        await self._turns.acquire()
-        timer: asyncio.TimerHandle | None
+        # Even a response above any share must fit while the server is idle.
+        turn = self._turns[task] = _Turn(context.peer(), min(size_bytes, BUDGET_BYTES // (2 * DIVISOR)))
+        task.add_done_callback(self._end)
+        if self._try_grant(turn):
+            return response
+        del response
+        self._waiting.setdefault(turn.client, deque()).append(turn)
+        await turn.granted
+        return await behaviour(request, context)
 
-        def end(_task: object = None) -> None:
-            nonlocal timer
-            if timer is not None:
-                timer.cancel()
-                timer = None
-                self._turns.release()
+    def _try_grant(self, turn: _Turn) -> bool:
+        if (self._held_by[turn.client] + turn.size_bytes) * DIVISOR > BUDGET_BYTES - self._held_bytes:
+            return False
+        self._held_bytes += turn.size_bytes
+        self._held_by[turn.client] += turn.size_bytes
+        turn.granted.set_result(None)
+        return True
 
-        timer = asyncio.get_running_loop().call_later(LONGEST_TURN_S, end)
-        task.add_done_callback(end)
+    def _end(self, task: asyncio.Task[Any]) -> None:
+        turn = self._turns.pop(task)
+        if not turn.granted.cancelled():
+            self._held_bytes -= turn.size_bytes
+            self._held_by[turn.client] -= turn.size_bytes
+            if not self._held_by[turn.client]:
+                del self._held_by[turn.client]
+        if self._waiting and not self._will_grant:
+            # One pass over the waiting clients serves all calls that end in this iteration of the loop.
+            self._will_grant = True
+            task.get_loop().call_soon(self._grant_waiting)
 
-    def _leave(self, task: asyncio.Task[Any]) -> None:
-        self._admitted.remove(task)
-        self._unsent.release()
+    def _grant_waiting(self) -> None:
+        self._will_grant = False
+        for client, turns in list(self._waiting.items()):
+            count = len(turns)
+            while turns and (turns[0].granted.cancelled() or self._try_grant(turns[0])):
+                turns.popleft()
+            if len(turns) < count:
+                # A client that has been served goes last.
+                del self._waiting[client]
+                if turns:
+                    self._waiting[client] = turns
