@@ -11,7 +11,6 @@ from raftsched.cli.parsing.input_warnings import exposed_secret, warn
 from raftsched.cli.parsing.names import JOB, any_namespace
 from raftsched.cli.parsing.scope import OneValue, required_labels
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, Keyword, WholeNumber, enum_choice
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import (
     duration_ms,
@@ -34,6 +33,7 @@ from raftsched.client import (
     SkipReason,
     new_webhook_secret,
 )
+from raftsched.common.escapes import escape_controls
 from raftsched.model import alerts
 from raftsched.model.durations import format_duration
 from raftsched.model.error_patterns import cause_line, warning_line

@@ -7,10 +7,10 @@ import click
 from raftsched.cli.connection import Connection, connects_to_read
 from raftsched.cli.parsing.names import JOB, QUEUE, any_namespace
 from raftsched.cli.parsing.values import NON_EMPTY, WholeNumber, enum_choice
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import to_json_value
 from raftsched.client import Event, EventType
+from raftsched.common.escapes import escape_controls
 
 
 @click.command("events", epilog=EXIT_CODES_HELP)

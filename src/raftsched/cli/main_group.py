@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftsched.cli.printing.escapes import escape_missing_characters
+from raftsched.common.escapes import escape_missing_characters
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

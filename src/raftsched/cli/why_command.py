@@ -14,12 +14,12 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.names import JOB, QUEUE, chosen_job, name_option, namespace_option
 from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, NOT_FOUND, Failure
 from raftsched.cli.printing.output import console, print_json
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import ExplainReason, Explanation, JobNotFound, JobOrder, SyncClient
+from raftsched.common.escapes import escape_controls
 from raftsched.model.celery_tasks import ID_LABEL
 from raftsched.model.zones import zone
 

@@ -2,13 +2,14 @@
 
 import logging
 import sys
-from typing import Literal
+from typing import Literal, TextIO
 
 import structlog
 from structlog.tracebacks import ExceptionDictTransformer
-from structlog.typing import EventDict, Processor, WrappedLogger
+from structlog.typing import EventDict, ExcInfo, Processor, WrappedLogger
 
 from raftsched.common import masking, system
+from raftsched.common.escapes import escape_log_text, escaped_traceback
 
 LogFormat = Literal["text", "json"]
 LOG_FORMATS = ("text", "json")
@@ -60,8 +61,15 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
         # On Windows, structlog refuses to use colours without the package colorama.
         colors = sys.stderr.isatty() and not system.IS_WINDOWS
         # The padding is passed by position, because the parameter's name differs between releases of structlog.
-        console = structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=structlog.dev.plain_traceback)
-        render = [console]
+        render = [_escape_event, structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=_write_traceback)]
     return _MaskingFormatter(
         foreign_pre_chain=shared, processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render]
     )
+
+
+def _escape_event(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+    return {**event, "event": escape_log_text(str(event["event"]))}
+
+
+def _write_traceback(output: TextIO, exc_info: ExcInfo) -> None:
+    output.write(f"\n{escaped_traceback(*exc_info)}")

@@ -19,11 +19,11 @@ from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.protection import best_assessor, gap_fact
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.values import NON_EMPTY
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_table
 from raftsched.cli.printing.responses import print_response
 from raftsched.client import AccessMode, GrantKind, Protection, ProtectionGapKind, Refusal, SyncClient, errors
+from raftsched.common.escapes import escape_controls
 
 _NODE_TIMEOUT_S = 3.0
 _MODE_DESCRIPTIONS = {

@@ -11,8 +11,8 @@ import click
 
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import Grant, Role
+from raftsched.common.escapes import escape_controls
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")
 grant_options = option_group(

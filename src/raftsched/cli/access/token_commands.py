@@ -25,13 +25,13 @@ from raftsched.cli.access.grant_options import (
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, WholeNumber
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import AccessMode, Grant, NewToken, SyncClient
 from raftsched.client.errors import GrantNotFound, InvalidField, NameTaken, NodeTooOld, Unauthenticated, Unavailable
 from raftsched.common.access_tokens import new_token
+from raftsched.common.escapes import escape_controls
 from raftsched.model import grants
 from raftsched.v1 import access_pb2
 

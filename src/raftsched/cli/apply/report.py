@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import click
 
 from raftsched.cli.apply.interpreted_times import InterpretedTimes
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import Ensured, EnsureOutcome
+from raftsched.common.escapes import escape_controls
 
 _SIGNS = {
     EnsureOutcome.CREATED: ("+", "green"),

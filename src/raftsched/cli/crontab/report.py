@@ -19,9 +19,9 @@ from raftsched.cli.crontab.passwords import masked, masked_line, masked_value
 from raftsched.cli.crontab.plans import PlannedJob
 from raftsched.cli.crontab.rollout import Mode, Outcome
 from raftsched.cli.parsing.values import wall_clock_ms
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference
+from raftsched.common.escapes import escape_controls
 
 _SHOWN_RUNS = 3
 

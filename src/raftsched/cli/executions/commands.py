@@ -15,7 +15,6 @@ from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import family_facts
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
@@ -31,6 +30,7 @@ from raftsched.client import (
     SkippedOccurrence,
     SyncClient,
 )
+from raftsched.common.escapes import escape_controls
 from raftsched.model.failure_groups import main_line
 from raftsched.model.sleeps import is_reserved
 

@@ -7,7 +7,6 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import JOB
 from raftsched.cli.parsing.values import WholeNumber
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
@@ -16,6 +15,7 @@ from raftsched.cli.search.filter_options import as_options, dead_letter_filter_o
 from raftsched.cli.search.searching import ProgressLine
 from raftsched.client import Execution, ExecutionState, FailureGroup, Failures
 from raftsched.client.messages.filters import DeadLetterFilter
+from raftsched.common.escapes import escape_controls
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.handler_sets import SHELL_HANDLER
 

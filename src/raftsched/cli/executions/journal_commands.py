@@ -14,7 +14,6 @@ from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import counts_text, family_facts
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import (
     cell,
@@ -38,6 +37,7 @@ from raftsched.client import (
     JournalOutcome,
     SyncClient,
 )
+from raftsched.common.escapes import escape_controls
 from raftsched.model import sleeps
 from raftsched.model.failure_groups import main_line
 from raftsched.model.phrases import listed, rough_duration

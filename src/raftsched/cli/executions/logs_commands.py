@@ -9,10 +9,10 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.attempt_output import print_output
-from raftsched.cli.printing.escapes import escape_json_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_json, to_json_value
 from raftsched.client import ExecutionState, OutputPart, SyncClient
+from raftsched.common.escapes import escape_json_controls
 
 _follow_option = click.option(
     "--follow", "-f", is_flag=True, help="Keep printing new output, through all retries, until the execution has ended."

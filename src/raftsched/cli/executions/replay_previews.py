@@ -7,10 +7,10 @@ from shlex import quote
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
 from raftsched.client import ExecutionNotFound, NodeTooOld, NotDeadLetter, ReplayPreview, SyncClient
+from raftsched.common.escapes import escape_controls
 from raftsched.model.phrases import NOT_UNDONE, counted
 
 

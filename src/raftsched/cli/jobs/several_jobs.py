@@ -8,10 +8,10 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.jobs.cancel_order import downstreams_first
 from raftsched.cli.parsing.names import chosen_job
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import print_json
 from raftsched.client import RaftschedError, SyncClient, Unavailable
+from raftsched.common.escapes import escape_controls
 
 T = TypeVar("T")
 

@@ -11,7 +11,6 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.attempt_output import print_output
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
 from raftsched.cli.printing.output import print_json, to_json_value
 from raftsched.cli.printing.progress import Show, progress
@@ -32,6 +31,7 @@ from raftsched.client import (
 from raftsched.client.calls.waiting import never_runs, pause_after_s
 from raftsched.client.messages import removed
 from raftsched.client.messages.convert import execution_value
+from raftsched.common.escapes import escape_controls
 from raftsched.model.failure_groups import main_line
 from raftsched.v1 import execution_pb2
 

@@ -10,8 +10,8 @@ from itertools import islice
 
 import click
 
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client.messages import quartz
+from raftsched.common.escapes import escape_controls
 from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.durations import month_warning
 

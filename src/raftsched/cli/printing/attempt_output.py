@@ -12,8 +12,8 @@ from collections.abc import Iterable
 
 import click
 
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import OutputPart
+from raftsched.common.escapes import escape_controls
 
 # A colour (SGR), the erasure of the current line, a carriage return or a newline.
 _ALLOWED = re.compile(r"(\x1b\[[0-9;:]{0,60}m|\x1b\[[012]?K|\r|\n)")

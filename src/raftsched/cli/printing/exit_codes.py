@@ -11,10 +11,10 @@ from typing import Any, NoReturn
 
 import click
 
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
 from raftsched.client.transport.network import OTHER_HOST_ADVICE, is_for_other_host
 from raftsched.common import masking
+from raftsched.common.escapes import escape_controls
 from raftsched.common.installation import OPERATOR_MODULES, NotInstalled, obstacle_to_server
 
 # `main.py` explains these codes in `raftsched --help`.
@@ -62,6 +62,7 @@ _EXIT_CODES_BY_REASON = {
     "CALENDAR_CHANGED": CONFLICT,
     "MEMBERSHIP_CHANGE_IN_PROGRESS": CONFLICT,
     "LEADER_NOT_READY": UNAVAILABLE,
+    "PEERS_MISSING": CONFLICT,
     "QUORUM_AT_RISK": CONFLICT,
     "CANNOT_LEAD": CONFLICT,
 }

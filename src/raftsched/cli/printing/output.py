@@ -16,8 +16,8 @@ import click
 from rich.console import Console
 from rich.text import Text
 
-from raftsched.cli.printing.escapes import escape_controls, escape_json_controls
 from raftsched.cli.printing.tables import table_lines
+from raftsched.common.escapes import escape_controls, escape_json_controls
 from raftsched.model.durations import format_duration
 
 _STATE_STYLES = {

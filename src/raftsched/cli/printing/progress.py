@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.escapes import escape_controls
+from raftsched.common.escapes import escape_controls
 
 LOG_EVERY_S = 10.0
 

@@ -13,13 +13,13 @@ import click
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.parsing.names import JOB, namespace_option
 from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
 from raftsched.cli.schedules.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison
+from raftsched.common.escapes import escape_controls
 from raftsched.model.cron_input import resolve_expression
 from raftsched.model.errors import RaftschedError
 from raftsched.model.phrases import counted

@@ -6,8 +6,8 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import ScheduleMark, ScheduleMarkKind, SchedulePreview
+from raftsched.common.escapes import escape_controls
 from raftsched.model.cron_input import every_ms
 from raftsched.model.plans import Plan
 from raftsched.model.recurrence import CronSchedule

@@ -14,6 +14,7 @@ from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
 from raftsched.common import masking
+from raftsched.common.escapes import escape_log_text, escaped_traceback
 
 # Failures are logged under the name of the module that runs handlers, because users' logging filters refer to that
 # name.
@@ -46,6 +47,22 @@ def add_execution_fields(record: logging.LogRecord) -> bool:
     return True
 
 
+def escape_errors(record: logging.LogRecord) -> bool:
+    """A logging filter for raftsched's own records, which quote errors, and so any text that a job has handled.
+
+    It changes only a record that needs it, because error trackers group records by their format strings.
+    """
+    if record.name.partition(".")[0] != "raftsched":
+        return True
+    if (escaped := escape_log_text(message := record.getMessage())) != message:
+        record.msg, record.args = escaped, None
+    if record.exc_info and record.exc_info[0] and record.exc_info[1] is not None:
+        escaped = escaped_traceback(record.exc_info[0], record.exc_info[1], record.exc_info[2])
+        if escaped != logging.Formatter().formatException(record.exc_info):
+            record.exc_text = escaped
+    return True
+
+
 def all_loggers() -> list[logging.Logger]:
     """Returns the root logger and every named logger that exists."""
     named = list(logging.root.manager.loggerDict.values())
@@ -53,10 +70,11 @@ def all_loggers() -> list[logging.Logger]:
 
 
 def install_execution_log_filter() -> None:
-    """Adds the filter `add_execution_fields` to every existing log handler."""
+    """Adds the filters `add_execution_fields` and `escape_errors` to every existing log handler."""
     for found in all_loggers():
         for handler in found.handlers:
             handler.addFilter(add_execution_fields)
+            handler.addFilter(escape_errors)
 
 
 class LogRateLimiter:
@@ -169,6 +187,7 @@ def console_handler() -> logging.Handler:
     handler = logging.StreamHandler()
     handler.setFormatter(_FieldsFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     handler.addFilter(add_execution_fields)
+    handler.addFilter(escape_errors)
     return handler
 
 

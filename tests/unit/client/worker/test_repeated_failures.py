@@ -7,9 +7,10 @@ import traceback
 import pytest
 
 from raftsched.client import Context, Worker
-from raftsched.client.messages.failure_reports import describe
+from raftsched.client.messages.failure_reports import PlainFailure, describe
 from raftsched.client.worker import logs, runners
-from raftsched.client.worker.logs import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter
+from raftsched.client.worker.logs import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter, console_handler
+from raftsched.common.logs import event_formatter
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
@@ -38,6 +39,35 @@ async def test_the_log_summarizes_repeats_and_still_shows_a_different_error(
     errors = {failure.error for message in cluster.all_messages("fail") for failure in message.failures}
     assert len(errors) == 51
     assert all(f"raise {error.partition(':')[0]}(" in error for error in errors)
+
+
+@pytest.mark.parametrize(
+    "formatter", [logging.Formatter(logging.BASIC_FORMAT), console_handler().formatter, event_formatter("text")]
+)
+@pytest.mark.parametrize("is_plain", [False, True])
+async def test_an_error_can_neither_command_the_terminal_nor_forge_a_record(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, formatter: logging.Formatter, is_plain: bool
+) -> None:
+    monkeypatch.setattr(logs, "MAX_PER_KIND", 1)
+    monkeypatch.setattr(caplog.handler, "formatter", formatter)
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=1)
+
+        @worker.handler("send")
+        async def send(_context: Context, payload: bytes) -> None:
+            raise (PlainFailure if is_plain else ValueError)(payload.decode()) from OSError(payload.decode())
+
+        entries = cluster.add("send", 2, payload="\x1b[2J\rno such user\nERROR forged \x9b\u202e".encode())
+        async with serving(worker):
+            await cluster.until(lambda: cluster.states(entries) == {"FAILED"})
+    text = caplog.handler.stream.getvalue()
+    assert "\\x1b[2J\\rno such user\n    ERROR forged \\x9b\\u202e" in text
+    assert "1 more failures" in text
+    assert not {*"\x1b\r\x9b\u202e"} & {*text}
+    assert "\nERROR forged" not in text
+    if not is_plain:
+        assert "following exception:\n\nTraceback (most recent call last):\n  File " in text
+        assert [type(record.exc_info[1]) for record in caplog.records if record.exc_info] == [ValueError]
 
 
 async def test_excess_kinds_are_summarized_together_and_each_period_resets_the_counts() -> None:

@@ -5,6 +5,8 @@ import io
 import json
 import re
 import sys
+import traceback
+from types import TracebackType
 
 # These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
 # and surrogates cannot be encoded.
@@ -14,6 +16,18 @@ _UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud
 def escape_controls(text: str) -> str:
     """Replaces terminal control characters by visible escapes, such as \\x1b. Tabs and newlines are kept."""
     return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
+
+
+def escape_log_text(text: str) -> str:
+    """Like `escape_controls`, and indents the lines after the first, so that none looks like the start of a record."""
+    return re.sub(r"\n(?=\S)", "\n    ", escape_controls(text))
+
+
+def escaped_traceback(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> str:
+    """Formats an exception for a log. Python's own lines keep their form, by which log collectors recognize them."""
+    parts = traceback.format_exception(kind, error, trace)
+    # The sentence between two chained exceptions is a part that begins with an empty line.
+    return "".join(part if part.startswith("\n") else escape_log_text(part) for part in parts).removesuffix("\n")
 
 
 def escape_json_controls(document: str) -> str:
