@@ -297,8 +297,11 @@ class Engine:
         now_s = self.clock.monotonic()
         gap_s, self._ran_s = now_s - self._ran_s, now_s
         if gap_s > self._frozen_after_s and self.replica.is_leader and self.replica.term == self._led_term:
-            logger.warning("this leader did not run for %.1f s: workers get time to renew their sessions", gap_s)
+            self._report_freeze(gap_s)
             self._duties.lead(self._led_term)
+
+    def _report_freeze(self, gap_s: float) -> None:
+        logger.warning("this leader did not run for %.1f s: workers get time to renew their sessions", gap_s)
 
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
@@ -707,7 +710,6 @@ class Engine:
             replica.waits_for,
             replica.election_waits_for,
             is_open=is_open,
-            members=replica.membership,
         )
         settings = {node: one for node, one in self._notes.settings.items() if node in replica.membership.members}
         return (*own, *self.credential_status().warnings, *disagreements(settings))

@@ -7,7 +7,6 @@ from collections.abc import Collection
 
 from raftsched.node.config import NodeConfig
 from raftsched.node.http_settings import is_loopback
-from raftsched.raft.membership import Membership
 from raftsched.raft.peer_connection import split_address
 from raftsched.v1 import cluster_pb2
 
@@ -19,7 +18,6 @@ def warnings_of(
     election_waits_for: Collection[int] = (),
     *,
     is_open: bool | None = None,
-    members: Membership | None = None,
 ) -> tuple[str, ...]:
     """Returns one sentence for each risk.
 
@@ -65,11 +63,6 @@ def warnings_of(
         found.append(
             f"the election of node {config.node_id} waits for {_names(election_waits_for)}, because a voter has a new"
             " disk, so that every member must agree, even a learner: see docs/operating/everyday.md"
-        )
-    if members and members.voters - {config.node_id} and len(config.peers) == 1 and config.new_cluster is not False:
-        found.append(
-            f"the peers of node {config.node_id} name no other member, so it could bootstrap a second cluster after"
-            " losing its directory: see docs/operating/membership.md"
         )
     return tuple(found)
 

@@ -69,6 +69,9 @@ class _ThrowawayEngine(Engine):
     _store_type = staticmethod(partial(Store, map_size=_MAP_BYTES, durable=False))
     _log_type = staticmethod(partial(RaftLog, map_size=_MAP_BYTES, durable=False))
 
+    def _report_freeze(self, gap_s: float) -> None:
+        """Does nothing, because the gap is the test's own move of the clock."""
+
 
 class _PolledCore(Core):
     """A core without its own thread. Its iterations run on the event loop, until nothing is left to do."""

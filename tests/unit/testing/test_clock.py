@@ -1,5 +1,6 @@
 """The clock of a LocalCluster: delays, schedules, clock changes, retries, rates and outages."""
 
+import logging
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from zoneinfo import ZoneInfo
@@ -24,6 +25,18 @@ from tests.unit.testing.conftest import MONDAY
 def _worker(app: Worker, cluster: LocalCluster) -> None:
     app.handler("nothing")(lambda _context: None)
     cluster.add_worker(app)
+
+
+@pytest.mark.parametrize("seconds", [5, 3_600, 400 * 86_400])
+def test_moving_the_clock_logs_no_warning(
+    cluster: LocalCluster, caplog: pytest.LogCaptureFixture, seconds: int
+) -> None:
+    cluster.client.create("nothing", cron="@monthly")
+    for move in (cluster.advance, cluster.jump):
+        cluster.client.create("nothing", delay=seconds)
+        move(seconds)
+        cluster.run_until_idle()
+    assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 def test_a_delayed_job_runs_at_its_millisecond(cluster: LocalCluster) -> None:
