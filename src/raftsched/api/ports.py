@@ -103,7 +103,8 @@ class Core(Protocol):
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
         """Adds a node to the cluster, and returns once it is a member. Succeeds if the node was a member already.
 
-        Raises MemberExists, MembershipChangeInProgress, LeaderNotReady, NoQuorum, OutcomeUnknown, TooManyRequests.
+        Raises MemberExists, PeersMissing, MembershipChangeInProgress, LeaderNotReady, NoQuorum, OutcomeUnknown,
+        TooManyRequests.
         """
 
     async def remove_node(self, node_id: int, timeout_s: float) -> None:

@@ -432,6 +432,13 @@ class QuorumAtRisk(RaftschedError):
     reason = "QUORUM_AT_RISK"
 
 
+class PeersMissing(RaftschedError):
+    """The settings of the cluster's only node would let it bootstrap a second cluster after losing its disk."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "PEERS_MISSING"
+
+
 class CannotLead(RaftschedError):
     """That node cannot lead: it does not vote yet, or has no connection to the leader."""
 

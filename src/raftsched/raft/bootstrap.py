@@ -4,9 +4,11 @@ A node that has lost its disk must not start a second cluster from the `peers` i
 before the cluster grew. If `peers` names other nodes, that cannot happen: a new cluster's first election must be
 unanimous, and nodes that have a log refuse their votes.
 
-A node that names only itself cannot distinguish a lost disk from its first start, so it waits for `bootstrap_wait_ms`.
-If it belongs to an existing cluster, the other members dial it meanwhile. Their first message (Hello) names a newer
-membership than its own, and the node then joins them instead.
+A node that names only itself cannot distinguish a lost disk from its first start. So no member of a larger cluster runs
+with such settings: a leader that has them adds no node (membership_changes.py), and any other node stops.
+
+Outdated settings can still arrive together with a new disk. The node therefore waits for `bootstrap_wait_ms`, during
+which the other members dial it. Their first message (Hello) names a newer membership than its own.
 """
 
 import logging
@@ -15,6 +17,8 @@ from raftsched.model.errors import InvalidField
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
+
+NAME_PEERS = "list all members in its peers, or set new_cluster = false"
 
 
 class Bootstrap:
@@ -87,9 +91,10 @@ class Bootstrap:
             )
 
     def check(self) -> None:
-        """Raises InvalidField if this node has already bootstrapped, and then a member of an existing cluster connects.
+        """Raises InvalidField if this node has started a second cluster, or would start one after losing its disk.
 
-        That stops the node before its unrelated log can mislead the existing cluster. It also calls `check_restore`.
+        The first stops the node before its unrelated log can mislead the existing cluster. This also calls
+        `check_restore`.
         """
         self.check_restore(self._roster.seen_membership_index)
         # A sole member appends every membership change itself, so a newer membership must be from another cluster.
@@ -98,5 +103,11 @@ class Bootstrap:
                 "this node has bootstrapped its own cluster, but another cluster with the same cluster_id counts it as"
                 " a member. To rejoin that cluster, name all its members in peers and empty the data directory, which"
                 " loses the jobs that this node took alone. To keep this cluster, stop the other nodes",
+                field="peers",
+            )
+        if self._config.bootstraps_alone and (self._roster.peers or self._roster.has_seen_newer_membership):
+            raise InvalidField(
+                "names only this node, although its cluster has other members, so the node would bootstrap a second"
+                f" cluster after losing its disk. To start the node, {NAME_PEERS}",
                 field="peers",
             )

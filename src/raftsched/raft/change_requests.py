@@ -16,6 +16,7 @@ from raftsched.model.errors import (
     NodeNotFound,
     NoQuorum,
     OutcomeUnknown,
+    PeersMissing,
     QuorumAtRisk,
     RaftschedError,
     TooManyRequests,
@@ -32,6 +33,7 @@ REFUSALS: dict[str, type[RaftschedError]] = {
         MemberExists,
         MembershipChangeInProgress,
         NodeNotFound,
+        PeersMissing,
         QuorumAtRisk,
         TooManyRequests,
     )

@@ -138,3 +138,8 @@ class RaftConfig:
                 raise InvalidField("must be at least 1", field=name)
         if self.queue_max_bytes < self.command_max_bytes:
             raise InvalidField("must hold the largest command", field="queue_max_bytes")
+
+    @property
+    def bootstraps_alone(self) -> bool:
+        """Whether these settings let a node with an empty disk start a cluster without any other node's consent."""
+        return len(self.peers) == 1 and self.new_cluster is not False

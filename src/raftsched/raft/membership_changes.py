@@ -30,9 +30,11 @@ from raftsched.model.errors import (
     MemberExists,
     MembershipChangeInProgress,
     NodeNotFound,
+    PeersMissing,
     QuorumAtRisk,
     RaftschedError,
 )
+from raftsched.raft.bootstrap import NAME_PEERS
 from raftsched.raft.change_requests import ChangeRequests, Done, error_from_reply
 from raftsched.raft.entries import MEMBERSHIP
 from raftsched.raft.leadership_transfer import LeadershipTransfer
@@ -58,6 +60,7 @@ class MembershipChanges:
         self._node_id, self._clock, self._log, self._machine = config.node_id, shared.clock, shared.log, shared.machine
         self._consensus, self._wire = shared.consensus, shared.wire
         self._roster, self._journal = shared.roster, shared.journal
+        self._bootstraps_alone = config.bootstraps_alone
         self._replication, self._leadership_transfer = replication, transfer
         self.requests = ChangeRequests(
             shared.request_numbers,
@@ -173,6 +176,11 @@ class MembershipChanges:
         for other in members.values():
             if other.address == address:
                 raise MemberExists(f"Node {other.node_id} has the address {address}.")
+        if self._bootstraps_alone:
+            raise PeersMissing(
+                f"Node {self._node_id} names no other node in its peers, so it would bootstrap a second cluster after"
+                f" losing its disk. First {NAME_PEERS}, and restart it."
+            )
         self._check_may_change()
         for learner in self._roster.membership.learners:
             raise MembershipChangeInProgress(

@@ -116,8 +116,7 @@ class Recovery:
     def poll(self, now_s: float) -> None:
         """Sends the term queries and the barrier when they are due.
 
-        Raises InvalidField if this node has bootstrapped a cluster of its own, and another cluster claims it as a
-        member.
+        Raises the InvalidField of `Bootstrap.check`.
         """
         self._bootstrap.check()
         if now_s < self.due_s:

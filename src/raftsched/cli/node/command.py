@@ -82,7 +82,7 @@ _PATH = HomePath(path_type=Path)
     help="By default, a node with an empty data directory bootstraps a new cluster unless a member of an "
     "existing cluster connects to it. A node without peers first waits 5s for such a connection, because it may be a "
     "member that has lost its disk. --new-cluster skips that wait. --no-new-cluster never bootstraps, and only joins "
-    "an existing cluster.",
+    "an existing cluster. A member of a larger cluster needs that option or its peers.",
 )
 @click.option(
     "--session-ttl",

@@ -35,7 +35,7 @@ class ClusterCalls(ClientPart):
         """Adds a node to the cluster, and returns all members. The new node is a learner until it has caught up.
 
         Safe to repeat. An error's `reason` may be MEMBER_EXISTS (the id is in use with another address),
-        MEMBERSHIP_CHANGE_IN_PROGRESS or LEADER_NOT_READY.
+        PEERS_MISSING (a single node's settings must change first), MEMBERSHIP_CHANGE_IN_PROGRESS or LEADER_NOT_READY.
         """
         request = build(
             cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=self._request_id(request_id)
