@@ -15,9 +15,6 @@ import pytest
 class Suite:
     name: str
     about: str
-    # CPU seconds in a fresh clone, on a machine with the reference speed of times.py. To add a costly test, first try
-    # to make room for it.
-    budget_s: int
     # Patterns for the beginnings of paths, relative to the repository's root, in which `*` matches any text. `tests`
     # are the suite's files. A change to one of its `inputs` makes `--changed` run the suite.
     tests: tuple[str, ...] = ()
@@ -31,53 +28,46 @@ def _package(*parts: str) -> tuple[str, ...]:
 # All that a node runs.
 _SERVER = ("proto/", *_package("model/", "inputs/", "store/", "state/", "raft/", "dispatch/", "node/", "api/"))
 
-SHORT = Suite("short", "lint, types, unit tests, and a few simulations, golden logs and real clusters", 1_000)
+SHORT = Suite("short", "lint, types, unit tests, and a few simulations, golden logs and real clusters")
 _OTHERS = (
     Suite(
         "long",
         "the unit tests that are slow, or need root or another program",
-        650,
         inputs=("src/", "proto/", "clients/python/", "docs/", "examples/", "README.md", "tests/shop/"),
     ),
     Suite(
         "benchmarks",
         "the benchmarks at small sizes",
-        40,
         tests=("tests/*/test_bench_",),
         inputs=("bench/", "docs/benchmark"),
     ),
     Suite(
         "simulations",
         "the simulator and the reference model, with their mutants",
-        330,
         tests=("tests/sim/", "tests/reference/"),
         inputs=(*_SERVER, *_package("client/worker/")),
     ),
     Suite(
         "upgrades",
         "the nodes, clients, stored data and golden logs of earlier releases",
-        300,
         tests=("tests/released/",),
         inputs=(*_SERVER, *_package("cli/", "client/", "common/", "outbox/")),
     ),
     Suite(
         "sdks",
         "the SDKs for Go and TypeScript, the Java stubs, and Python's slower conformance tests",
-        500,
         tests=("tests/conformance/",),
         inputs=("clients/", "proto/", "docs/*-protocol.md", *_package("client/", "dispatch/worker_")),
     ),
     Suite(
         "dashboard",
         "the dashboard in a browser",
-        120,
         tests=("tests/dashboard/",),
         inputs=("proto/", *_package("dashboard/", "api/http/")),
     ),
     Suite(
         "integrations",
         "Celery, Django, the outbox, web servers, load balancers and Prometheus, on real nodes",
-        210,
         tests=tuple(
             f"tests/cluster/{name}"
             for name in ("celery/", "test_balancers", "test_django", "test_outbox", "test_prometheus", "test_servers")
@@ -90,7 +80,6 @@ _OTHERS = (
     Suite(
         "packaging",
         "installations, the lowest versions, the image, the chart, the manual's site and the hosted workflows",
-        100,
         tests=(
             *("tests/artifacts/", "tests/containers/", "tests/unit/test_docs_site.py", "tests/unit/test_package.py"),
             *(f"tests/cluster/test_{name}" for name in ("client_distribution", "install_page", "lowest_versions")),
@@ -103,7 +92,6 @@ _OTHERS = (
     Suite(
         "faults",
         "real nodes and workers under crashes, partitions, bad disks, clock jumps and bad input",
-        400,
         tests=("tests/cluster/", "tests/linearizability/"),
         inputs=(*_SERVER, *_package("cli/", "client/", "common/", "pki/"), "docs/operating/", "examples/"),
     ),

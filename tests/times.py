@@ -1,10 +1,6 @@
-"""A pytest plugin that ends a run of several directories with each suite's CPU time, beside its budget.
-
-The report only informs. A machine's speed varies too much for a run to fail for its time.
-"""
+"""A pytest plugin that ends a run of several directories with the CPU time of each suite."""
 
 import os
-import statistics
 import time
 from collections import Counter
 from collections.abc import Generator
@@ -16,23 +12,11 @@ import pytest
 from tests.selection import SELECTION
 from tests.suites import SHORT, SUITES, suite_of
 
-# The CPU time of `calibration_s` during a run on the machine for which the budgets are stated, a 2 GHz Xeon.
-REFERENCE_S = 0.02
-# A shared machine's speed changes during a run, so the calibration is repeated.
-CALIBRATE_EVERY_S = 10.0
 DIRECTORIES_SHOWN = 5
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Times())
-
-
-def calibration_s() -> float:
-    """Returns the CPU time of a fixed piece of work that, like the tests, mostly interprets and allocates."""
-    began_s = time.thread_time()
-    for _ in range(20):
-        sorted({str(number): (number, number % 7) for number in range(2_000)}.items())
-    return time.thread_time() - began_s
 
 
 def row_of(item: pytest.Item) -> tuple[str, str]:
@@ -65,8 +49,6 @@ class Times:
         # By suite and directory.
         self._tests: Counter[tuple[str, str]] = Counter()
         self._cpu_s: Counter[tuple[str, str]] = Counter()
-        self._calibrations_s: list[float] = []
-        self._next_calibration_s = 0.0
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         self._rows = {item.nodeid: row_of(item) for item in session.items}
@@ -90,27 +72,17 @@ class Times:
             return
         self._tests[self._rows[report.nodeid]] += 1
         self._cpu_s[self._rows[report.nodeid]] += getattr(report, "cpu_s", 0.0)
-        if time.monotonic() >= self._next_calibration_s:
-            self._next_calibration_s = time.monotonic() + CALIBRATE_EVERY_S
-            self._calibrations_s.append(calibration_s())
 
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if len({directory for _, directory in self._tests}) < 2:
             return
-        selection, slowness = config.stash[SELECTION], statistics.fmean(self._calibrations_s) / REFERENCE_S
-        terminalreporter.section(f"CPU time by suite; the budgets are scaled by {slowness:.2f} for this machine")
-        terminalreporter.line(f"{'tests':>8}{'CPU s':>8}{'budget':>8}")
-        for name, suite in SUITES.items():
-            if not (tests := sum(count for (own, _), count in self._tests.items() if own == name)):
-                continue
-            cpu_s = Counter({directory: used_s for (own, directory), used_s in self._cpu_s.items() if own == name})
-            is_chosen = suite in selection.suites and not selection.is_partial and not config.option.deselect
-            is_whole = is_chosen and tests == sum(own == name for own, _ in self._rows.values())
-            budget_s = suite.budget_s * slowness
-            is_over = is_whole and cpu_s.total() > budget_s
-            budget = f"{budget_s:8.0f}" if is_whole else " " * 8
-            note = ", OVER ITS BUDGET" if is_over else "" if is_whole else ", in part"
-            terminalreporter.line(f"{tests:8}{cpu_s.total():8.0f}{budget}  {name}{note}", yellow=is_over)
-            for directory, used_s in cpu_s.most_common(DIRECTORIES_SHOWN if is_over else 0):
-                terminalreporter.line(f"{used_s:16.0f}{'':12}{directory}")
-        terminalreporter.line(f"{self._tests.total():8}{self._cpu_s.total():8.0f}{'':10}total")
+        terminalreporter.section("CPU time by suite")
+        terminalreporter.line(f"{'tests':>8}{'CPU s':>8}")
+        for name in SUITES:
+            if tests := sum(count for (own, _), count in self._tests.items() if own == name):
+                cpu_s = sum(used_s for (own, _), used_s in self._cpu_s.items() if own == name)
+                terminalreporter.line(f"{tests:8}{cpu_s:8.0f}  {name}")
+        terminalreporter.line(f"{self._tests.total():8}{self._cpu_s.total():8.0f}  total")
+        terminalreporter.line("the costliest directories:")
+        for (name, directory), used_s in self._cpu_s.most_common(DIRECTORIES_SHOWN):
+            terminalreporter.line(f"{self._tests[name, directory]:8}{used_s:8.0f}  {directory} ({name})")

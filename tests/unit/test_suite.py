@@ -259,7 +259,7 @@ def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_pat
     assert "test process 0 ended with exit code 0" in output
     assert re.search(r"Captured stdout call -+\nsome output", output)
     assert (tmp_path / "tests/cluster/test_a.py.imports").read_text() == "once"
-    assert re.search(r" 3 +[1-9]\d* +[1-9]\d*  faults\n", output), output
+    assert re.search(r" 3 +[1-9]\d*  faults\n", output), output
 
 
 PRIORITIES = """
@@ -283,10 +283,9 @@ def test_cpu_bound_tests_run_at_a_low_priority_and_in_the_forks_that_have_nothin
     assert {int(path.stem) for path in tmp_path.glob("tests/*.niceness")} == {own, min(19, own + NICENESS)}
 
 
-OVER_BUDGET = """
-import tests.progress, tests.times
+EAGER_PROGRESS = """
+import tests.progress
 
-tests.times.REFERENCE_S = 1e9
 tests.progress.LINE_EVERY_S = 0
 
 def test_first(): ...
@@ -294,11 +293,11 @@ def test_first(): ...
 
 
 @pytest.mark.suite("long")
-def test_a_run_shows_its_progress_and_a_suite_over_its_budget_but_does_not_fail_for_it(tmp_path: Path) -> None:
-    files = {"tests/unit/api/test_a.py": OVER_BUDGET, "tests/unit/cli/test_b.py": "def test_second(): ..."}
+def test_a_run_shows_its_progress_and_the_costliest_directories(tmp_path: Path) -> None:
+    files = {"tests/unit/api/test_a.py": EAGER_PROGRESS, "tests/unit/cli/test_b.py": "def test_second(): ..."}
     output = outcome_of(tmp_path, files, "-n1")
     assert "1 of 2 tests finished, 0 failed" in output
-    assert re.search(r"short, OVER ITS BUDGET\n(.*\n)* +\d+ +tests/unit/api\n", output), output
+    assert re.search(r"costliest directories:\n(.*\n)* +1 +\d+ +tests/unit/api \(short\)\n", output), output
     assert output.splitlines()[-1].startswith("2 passed")
 
 
