@@ -10,15 +10,14 @@ from dataclasses import dataclass
 from typing import Any, cast
 
 from django.db import Error
-from django.db.models import Max, QuerySet
+from django.db.models import Max, Q
 
 from raftsched.client.tasks.cancels import OutgoingCancel
 from raftsched.client.tasks.delivery import Deliverable, deliver_together
 from raftsched.client.tasks.named_schedules import ScheduleBatch
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.transport import request_ids
-from raftsched.django.models import OutboxRow
-from raftsched.django.outbox import all_rows, due_at
+from raftsched.django.outbox import ROWS_PER_STATEMENT, all_rows, committed_rows, delete_rows, due_at, insert_rows
 from raftsched.django.settings import settings
 from raftsched.django.transactions import Transaction
 
@@ -28,8 +27,6 @@ _UNDECIDED = (
     "the outbox's database has committed, but the transaction of another database had not ended;"
     " retry the row if that transaction was committed, and discard it otherwise"
 )
-# The batch size of SQL statements on the outbox. Old versions of SQLite allow only 999 parameters in a statement.
-_SENDS_PER_STATEMENT = 500
 
 
 class _State(enum.Enum):
@@ -186,8 +183,9 @@ class Batch:
 
     def finish(self, *, may_raise: bool) -> None:
         try:
-            for rows in _rows_set_aside(self._to_delete):
-                rows.delete()
+            for is_of_sends in _conditions(self._to_delete):
+                with committed_rows() as rows:
+                    delete_rows(rows.filter(is_of_sends).values_list("id", "request_id"))
         except Error:
             logger.exception("outbox rows of a rolled-back transaction stay set aside; discard them")
         # In a TestCase without `simulated_commits`, delivery is left to `captureOnCommitCallbacks`, unless the sends go
@@ -222,8 +220,9 @@ class Batch:
         if for_outbox := [send for send in ready if send.rows]:
             try:
                 _write([send for send in for_outbox if not send.claim])
-                for rows in _rows_set_aside([send for send in for_outbox if send.claim]):
-                    rows.update(due_ms=due_at(0), claim=None, error=None)
+                for is_of_sends in _conditions([send for send in for_outbox if send.claim]):
+                    with committed_rows() as rows:
+                        rows.filter(is_of_sends).update(due_ms=due_at(0), claim=None, error=None)
             except Error as error:
                 self._failed += [(send.outgoing, error) for send in for_outbox]
 
@@ -244,15 +243,16 @@ def _write(sends: Sequence[_Send]) -> None:
     rows = []
     for send in sends:
         set_aside = {"due_ms": None, "claim": send.claim, "error": _UNDECIDED} if send.claim else {}
-        rows += [OutboxRow(**columns | set_aside) for columns in send.rows]
-    all_rows().bulk_create(rows, batch_size=_SENDS_PER_STATEMENT)
+        rows += [columns | set_aside for columns in send.rows]
+    insert_rows(rows)
 
 
-def _rows_set_aside(sends: Sequence[_Send]) -> Iterator[QuerySet[OutboxRow]]:
-    for start in range(0, len(sends), _SENDS_PER_STATEMENT):
-        some = sends[start : start + _SENDS_PER_STATEMENT]
+def _conditions(sends: Sequence[_Send]) -> Iterator[Q]:
+    """Yields conditions that together select the rows which `Batch.prepare` has set aside for the sends."""
+    for start in range(0, len(sends), ROWS_PER_STATEMENT):
+        some = sends[start : start + ROWS_PER_STATEMENT]
         after_id = min(send.after_id for send in some)
-        yield all_rows().filter(id__gt=after_id, claim__in=[send.claim for send in some])
+        yield Q(id__gt=after_id, claim__in=[send.claim for send in some])
 
 
 def _describe(outgoing: Deliverable) -> str:

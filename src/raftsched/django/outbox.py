@@ -1,17 +1,24 @@
 """Implements the transactional outbox with Django's ORM. See docs/outbox.md."""
 
-from collections.abc import Collection, Sequence
+import contextlib
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any
 
-from django.db import Error, connections
+from django.db import Error, connections, transaction
 from django.db.models import BigIntegerField, Case, Count, Min, Q, QuerySet, Value, When
 from django.db.models.functions import Coalesce, Length
 
 from raftsched.django.application import app
 from raftsched.django.models import OutboxRow
 from raftsched.django.settings import settings
-from raftsched.outbox import schedule_rows, signal_rows
+from raftsched.outbox import mysql, schedule_rows, signal_rows
 from raftsched.outbox.relay import Relay
-from raftsched.outbox.table import Claimed, SetAside, ids_that_fit
+from raftsched.outbox.table import TABLE_NAME, Claimed, SetAside, ids_that_fit
+
+# Old versions of SQLite allow only 999 parameters in a statement.
+ROWS_PER_STATEMENT = 400
+# MySQL drops the connection if a statement exceeds `max_allowed_packet`, and escaping can double a job's size.
+_INSERT_BYTES = 4 << 20
 
 
 def relay(database: str | None = None) -> Relay:
@@ -29,6 +36,41 @@ def all_rows(database: str | None = None) -> QuerySet[OutboxRow]:
     Database routers are bypassed, because a lagging read replica would not show which rows a relay has just claimed.
     """
     return OutboxRow.objects.using(database or settings().outbox_database)
+
+
+@contextlib.contextmanager
+def committed_rows(database: str | None = None) -> Iterator[QuerySet[OutboxRow]]:
+    """Yields the outbox's rows, for reads and updates that must not wait for other transactions' inserts.
+
+    On MySQL the block is a transaction, as `outbox/mysql.py` describes, unless the caller is in one already.
+    """
+    rows = all_rows(database)
+    connection = connections[rows.db]
+    if connection.vendor in mysql.NAMES and connection.get_autocommit():
+        with transaction.atomic(using=rows.db), connection.cursor() as cursor:
+            cursor.execute(mysql.READ_COMMITTED)
+            yield rows
+    else:
+        yield rows
+
+
+def insert_rows(rows: Sequence[dict[str, Any]]) -> None:
+    """Inserts all rows or none. Each is given as its column values."""
+    largest_bytes = max((len(columns["job"]) for columns in rows), default=1)
+    batch_size = max(1, min(ROWS_PER_STATEMENT, _INSERT_BYTES // largest_bytes))
+    all_rows().bulk_create((OutboxRow(**columns) for columns in rows), batch_size=batch_size)
+
+
+def delete_rows(keys: Iterable[tuple[int, str]], database: str | None = None) -> None:
+    """Deletes the rows that have these ids and request ids."""
+    ordered = sorted(keys)
+    with committed_rows(database) as rows:
+        if (connection := connections[rows.db]).vendor in mysql.NAMES:
+            with connection.cursor() as cursor:
+                cursor.executemany(f"DELETE FROM {TABLE_NAME} WHERE id = %s AND request_id = %s", ordered)
+        else:
+            for start in range(0, len(ordered), ROWS_PER_STATEMENT):
+                rows.filter(_is_among(ordered[start : start + ROWS_PER_STATEMENT])).delete()
 
 
 def use_autocommit(database: str | None = None) -> None:
@@ -53,6 +95,14 @@ def due_at(time_ms: int) -> Case:
     return Case(*offsets, default=Value(time_ms), output_field=BigIntegerField())
 
 
+def _is_among(keys: Sequence[tuple[int, str]]) -> Q:
+    return Q(id__in=[row_id for row_id, _ in keys], request_id__in=[request_id for _, request_id in keys])
+
+
+def _keys(rows: Sequence[Claimed]) -> list[tuple[int, str]]:
+    return [(row.id, row.request_id) for row in rows]
+
+
 def _claimed(query: QuerySet[OutboxRow]) -> list[Claimed]:
     rows = (Claimed(*found) for found in query.values_list(*Claimed._fields))
     # Some drivers return a memoryview.
@@ -60,7 +110,7 @@ def _claimed(query: QuerySet[OutboxRow]) -> list[Claimed]:
 
 
 class _Rows:
-    """Implements the Table protocol of `outbox/table.py`. Each statement runs in autocommit mode."""
+    """Implements the Table protocol of `outbox/table.py`. Each call commits its own changes."""
 
     failures = (Error,)
 
@@ -68,48 +118,57 @@ class _Rows:
         self._database = database
 
     def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
-        due = all_rows(self._database).filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
-        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
+        with committed_rows(self._database) as rows:
+            due = rows.filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
+            return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
-        due = all_rows(self._database).filter(id__in=ids, due_ms__lte=due_at(now_ms))
         first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
-        due.update(claim=claim_id, due_ms=due_at(until_ms), first_claimed_ms=first_ms)
-        return _claimed(all_rows(self._database).filter(id__in=ids, claim=claim_id).order_by("id"))
+        is_due = Q(id__in=ids, due_ms__lte=due_at(now_ms))
+        self._update(is_due, claim=claim_id, due_ms=due_at(until_ms), first_claimed_ms=first_ms)
+        with committed_rows(self._database) as rows:
+            return _claimed(rows.filter(id__in=ids, claim=claim_id).order_by("id"))
 
     def claimed_between(
         self, after_id: int, before_id: int, handlers: Collection[str], limit: int, *, set_aside: bool
     ) -> Sequence[Claimed]:
-        rows = all_rows(self._database).filter(id__gt=after_id, id__lt=before_id, handler__in=handlers)
+        is_between = Q(id__gt=after_id, id__lt=before_id, handler__in=handlers)
         is_claimed = Q(first_claimed_ms__isnull=False) | Q(request_id__startswith=schedule_rows.REQUEST_ID_PREFIX)
-        rows = rows.filter(is_claimed, due_ms__isnull=set_aside).order_by("id")
-        fitting = ids_that_fit(rows.values_list("id", Length("job"))[:limit])
-        return _claimed(rows[: len(fitting)])
+        with committed_rows(self._database) as rows:
+            found = rows.filter(is_between, is_claimed, due_ms__isnull=set_aside).order_by("id")
+            fitting = ids_that_fit(found.values_list("id", Length("job"))[:limit])
+            return _claimed(found[: len(fitting)])
 
     def delete(self, rows: Sequence[Claimed]) -> None:
-        self._among(rows).delete()
+        delete_rows(_keys(rows), self._database)
 
     def set_aside(self, row: Claimed, error: str) -> None:
-        self._among([row]).update(due_ms=None, error=error)
+        self._update(_is_among(_keys([row])), due_ms=None, error=error)
 
     def record_error(self, rows: Sequence[Claimed], error: str) -> None:
-        self._among(rows).update(error=error)
+        self._update(_is_among(_keys(rows)), error=error)
 
     def count(self) -> tuple[int, int | None, int]:
-        found = all_rows(self._database).aggregate(
-            waiting=Count("due_ms"), oldest_ms=Min("written_ms", filter=Q(due_ms__isnull=False)), rows=Count("id")
-        )
+        oldest_ms = Min("written_ms", filter=Q(due_ms__isnull=False))
+        with committed_rows(self._database) as rows:
+            found = rows.aggregate(waiting=Count("due_ms"), oldest_ms=oldest_ms, rows=Count("id"))
         return found["waiting"], found["oldest_ms"], found["rows"] - found["waiting"]
 
     def rows_set_aside(self) -> Sequence[SetAside]:
-        return [SetAside(*found) for found in self._set_aside().order_by("id").values_list(*SetAside._fields)]
+        with committed_rows(self._database) as rows:
+            set_aside = rows.filter(due_ms__isnull=True).order_by("id")
+            return [SetAside(*found) for found in set_aside.values_list(*SetAside._fields)]
 
     def retry(self, row_id: int) -> bool:
-        return bool(self._set_aside().filter(id=row_id).update(due_ms=due_at(0), claim=None, first_claimed_ms=None))
+        with committed_rows(self._database) as rows:
+            row = rows.filter(id=row_id, due_ms__isnull=True)
+            # The read comes first, because on MySQL the write would wait if the id is that of an uncommitted row.
+            return row.exists() and bool(row.update(due_ms=due_at(0), claim=None, first_claimed_ms=None))
 
     def discard(self, row_id: int) -> bool:
-        deleted, _ = self._set_aside().filter(id=row_id).delete()
-        return bool(deleted)
+        with committed_rows(self._database) as rows:
+            row = rows.filter(id=row_id, due_ms__isnull=True)
+            return row.exists() and bool(row.delete()[0])
 
     def use_autocommit(self) -> None:
         use_autocommit(self._database)
@@ -122,9 +181,6 @@ class _Rows:
             connection.connection.close()
         connection.close()
 
-    def _among(self, rows: Sequence[Claimed]) -> QuerySet[OutboxRow]:
-        ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]
-        return all_rows(self._database).filter(id__in=ids, request_id__in=request_ids)
-
-    def _set_aside(self) -> QuerySet[OutboxRow]:
-        return all_rows(self._database).filter(due_ms__isnull=True)
+    def _update(self, condition: Q, **values: object) -> None:
+        with committed_rows(self._database) as rows:
+            rows.filter(condition).update(**values)

@@ -18,8 +18,7 @@ from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.django.application import app
 from raftsched.django.deferred import defer, has_waiting_sends, waiting_send
-from raftsched.django.models import OutboxRow
-from raftsched.django.outbox import all_rows
+from raftsched.django.outbox import all_rows, insert_rows
 from raftsched.django.settings import settings
 from raftsched.django.transactions import (
     Transaction,
@@ -101,9 +100,11 @@ def deferred_job(request_id: str) -> bytes | None:
     """
     if outgoing := waiting_send(request_id):
         return job_bytes(outgoing.specs[0], app.namespace)
-    if settings().outbox and (row := all_rows().filter(request_id=request_id).first()):
-        return bytes(row.job)
-    return None
+    if not settings().outbox:
+        return None
+    # MySQL's comparison ignores case and accents.
+    rows = all_rows().filter(request_id=request_id).order_by("id")
+    return next((bytes(row.job) for row in rows if row.request_id == request_id), None)
 
 
 async def _atake(outgoing: Deliverable) -> bool:
@@ -139,7 +140,7 @@ def _take(outgoing: Deliverable) -> bool:
     # for one schedule are then in the order of the commits. A TestCase's transaction never commits.
     is_enough &= not isinstance(outgoing, ScheduleBatch) or any(one.awaits_capture for one in transactions)
     if is_enough or not _defer(outgoing, transactions):
-        all_rows().bulk_create(OutboxRow(**columns) for columns in _rows(outgoing))
+        insert_rows(_rows(outgoing))
     return True
 
 

@@ -2,7 +2,7 @@
 
 `table.py` defines the rows. `relay.py` sends them to the cluster and retries them. It *sets aside* a row that it cannot
 send, until an operator retries or discards the row. `sqlalchemy.py` and `django/outbox.py` implement the table.
-`time_limits.py` deducts a row's wait from its job's delay and deadline.
+Both follow `mysql.py`. `time_limits.py` deducts a row's wait from its job's delay and deadline.
 
 `relay.py` also keeps the order of the rows with one job key, and of signals and cancels. `schedule_order.py` keeps that
 of the changes of named schedules, which `schedule_rows.py` encodes. See docs/outbox.md.

@@ -29,7 +29,7 @@ import itertools
 import logging
 import threading
 import uuid
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
 from typing import NamedTuple
@@ -72,6 +72,8 @@ _LAST_ROUND_S = 2.0
 _MILLISECOND = timedelta(milliseconds=1)
 # The least time between two warnings about rows that keep waiting.
 _WARNING_INTERVAL_MS = 10_000
+# A stored error is cut to this length. Even with every character escaped, it fits into the 64 KiB of MySQL's TEXT.
+_ERROR_LENGTH = 4_000
 # These errors concern the cluster or the relay's client. Any other row would get them too, so the relay pauses.
 _OUTAGES = (Unavailable, DisksNearlyFull, Unauthenticated, ClientClosed, ForkedWhileOpen, CannotCallHere)
 # Errors with these reasons may concern a single row, but do not mean that its job is invalid. The row keeps waiting.
@@ -408,7 +410,7 @@ class Relay:
             else:
                 self._set_aside(row, _error_text(error))
         for text, rows in waiting.items():
-            self._table.record_error(rows, text)
+            self._store_error(partial(self._table.record_error, rows), text)
         if isinstance(waiting_error, PermissionDenied):
             self._denial = waiting_error
         if outage is not None:
@@ -476,11 +478,20 @@ class Relay:
         return jobs
 
     def _set_aside(self, row: Claimed, error: str) -> None:
-        self._table.set_aside(row, error)
+        self._store_error(partial(self._table.set_aside, row), error)
         content = (
             "signal" if is_signal(row) else "cancel" if is_cancel(row) else "schedule" if is_schedule(row) else "job"
         )
         logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
+
+    def _store_error(self, store: Callable[[str], None], error: str) -> None:
+        """Stores the error, in ASCII if the database refuses it: MySQL's utf8mb3, for one, has no emoji."""
+        try:
+            store(error)
+        except (UnicodeEncodeError, *self._table.failures):
+            if error.isascii():
+                raise
+            store(error.encode("ascii", "backslashreplace").decode())
 
 
 def _is_full(claimed: Sequence[Claimed]) -> bool:
@@ -500,7 +511,8 @@ def _order_key(row: Claimed) -> ScopedKey | None:
 
 def _error_text(error: RaftschedError) -> str:
     # PostgreSQL rejects text that contains NUL, and an error message may quote the job.
-    return f"{type(error).__name__}: {error}".replace("\0", "\\0")
+    text = f"{type(error).__name__}: {error}".replace("\0", "\\0")
+    return text if len(text) <= _ERROR_LENGTH else f"{text[: _ERROR_LENGTH // 2]} ... {text[-_ERROR_LENGTH // 2 :]}"
 
 
 def _positive(value: timedelta | float, field: str) -> timedelta:

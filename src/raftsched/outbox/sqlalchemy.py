@@ -9,6 +9,7 @@ import contextlib
 import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftsched.client.errors import InvalidField
@@ -18,6 +19,7 @@ from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
 from raftsched.common.installation import needing_extra
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.outbox import mysql
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.schedule_rows import (
     DUE_OFFSET_MS,
@@ -182,6 +184,8 @@ def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connecti
     in-memory database would be lost with its connection.
     """
     try:
+        if connection.dialect.name in mysql.NAMES:
+            connection.exec_driver_sql(mysql.READ_COMMITTED)
         return work(connection)
     except sql.exc.DBAPIError:
         if connection.dialect.name != "sqlite":
@@ -250,7 +254,15 @@ class _Rows:
         return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(len(fitting)))] if fitting else []
 
     def delete(self, rows: Sequence[Claimed]) -> None:
-        self._write(self._table.delete().where(self._is_among(rows)))
+        def delete(connection: sql.Connection) -> None:
+            if connection.dialect.name in mysql.NAMES:
+                is_one = (self._columns[name] == sql.bindparam(name) for name in ("id", "request_id"))
+                each = [{"id": row.id, "request_id": row.request_id} for row in sorted(rows, key=attrgetter("id"))]
+                connection.execute(self._table.delete().where(*is_one), each)
+            else:
+                connection.execute(self._table.delete().where(self._is_among(rows)))
+
+        self._transact(delete)
 
     def set_aside(self, row: Claimed, error: str) -> None:
         self._write(self._table.update().where(self._is_among([row])).values(due_ms=None, error=error))
@@ -271,10 +283,15 @@ class _Rows:
 
     def retry(self, row_id: int) -> bool:
         renew = self._table.update().values(due_ms=self._due_at(0), claim=None, first_claimed_ms=None)
-        return bool(self._write(renew.where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
+        return self._change_set_aside(renew, row_id)
 
     def discard(self, row_id: int) -> bool:
-        return bool(self._write(self._table.delete().where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
+        return self._change_set_aside(self._table.delete(), row_id)
+
+    def _change_set_aside(self, change: sql.Update | sql.Delete, row_id: int) -> bool:
+        is_row = (self._columns.id == row_id) & self._columns.due_ms.is_(None)
+        # The read comes first, because on MySQL the write would wait if the id is that of an uncommitted row.
+        return bool(self._read(sql.select(self._columns.id).where(is_row)) and self._write(change.where(is_row)))
 
     def use_autocommit(self) -> None:
         """Does nothing, because each operation has a transaction of its own."""

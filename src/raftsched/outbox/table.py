@@ -76,7 +76,11 @@ class Backlog:
 
 
 class Table(Protocol):
-    """An outbox in a database. No lock is kept between calls, so a relay that hangs does not block others."""
+    """An outbox in a database. No lock is kept between calls, so a relay that hangs does not block others.
+
+    No call waits for an application's open transaction, or makes its insert wait, except on SQLite, which has one
+    writer at a time. `mysql.py` says what that takes on MySQL.
+    """
 
     @property
     def failures(self) -> tuple[type[Exception], ...]:
