@@ -59,9 +59,20 @@ class Postgres:
     def connect(self, database: str = "postgres") -> psycopg.Connection[Any]:
         return psycopg.connect(host=str(self.directory), user=USER, dbname=database, autocommit=True)
 
+    def create_database(self, name: str) -> None:
+        with self.connect() as connection:
+            connection.execute(f"CREATE DATABASE {name}")
+
     def url(self, database: str) -> str:
         """Returns the database's URL for SQLAlchemy."""
         return f"postgresql+psycopg://{USER}@/{database}?host={self.directory}"
+
+    # psycopg serves both kinds of engine.
+    async_url = url
+
+    def django_keys(self, database: str) -> dict[str, Any]:
+        """Returns the database's entry in Django's setting DATABASES."""
+        return {"ENGINE": "django.db.backends.postgresql", "HOST": str(self.directory), "USER": USER, "NAME": database}
 
     def _run(self, program: str, *options: str) -> subprocess.Popen[bytes]:
         command = [str(self._programs / program), "-D", str(self.directory / "data"), *options]

@@ -1,4 +1,4 @@
-"""Fixtures of the cluster tests: a cluster for a single test, a cluster that tests without faults share, PostgreSQL."""
+"""Fixtures of the cluster tests: a cluster for a single test, a cluster that tests without faults share, databases."""
 
 import uuid
 from collections.abc import Callable, Generator, Iterator
@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.harness import Cluster
+from tests.mysql import MySql, running_mysql
 from tests.postgres import Postgres, running_postgres
 
 ClusterFactory = Callable[..., Cluster]
@@ -71,10 +72,21 @@ def postgres() -> Iterator[Postgres]:
         yield server
 
 
+@pytest.fixture(scope="session")
+def mysql() -> Iterator[MySql]:
+    with running_mysql() as server:
+        yield server
+
+
+@pytest.fixture(params=["postgres", "mysql"])
+def database_server(request: pytest.FixtureRequest) -> Postgres | MySql:
+    """Each server that the outbox supports."""
+    return request.getfixturevalue(request.param)
+
+
 @pytest.fixture
-def database(postgres: Postgres) -> str:
-    """The name of an empty database."""
-    name = f"shop_{uuid.uuid4().hex}"
-    with postgres.connect() as connection:
-        connection.execute(f"CREATE DATABASE {name}")
+def database(request: pytest.FixtureRequest) -> str:
+    """The name of an empty database on the test's `database_server`, or else on PostgreSQL."""
+    server = request.getfixturevalue("database_server" if "database_server" in request.fixturenames else "postgres")
+    server.create_database(name := f"shop_{uuid.uuid4().hex}")
     return name

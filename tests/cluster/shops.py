@@ -1,4 +1,4 @@
-"""Runs the programs of `tests/shop` against a cluster and PostgreSQL."""
+"""Runs the programs of `tests/shop` against a cluster and a database server."""
 
 import json
 import os
@@ -7,18 +7,19 @@ from typing import Any
 
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import ROOT, Process
-from tests.postgres import USER, Postgres
+from tests.mysql import MySql
+from tests.postgres import Postgres
 from tests.shop import MANAGE, SETTINGS
 from tests.waiting import DEADLINE_S
 
 
 def django_environment(
-    postgres: Postgres, database: str, cluster: Cluster, database_keys: dict[str, Any], **raftsched: Any
+    server: Postgres | MySql, database: str, cluster: Cluster, database_keys: dict[str, Any], **raftsched: Any
 ) -> dict[str, str]:
     """Creates the Django shop's tables, and returns the environment variables that its processes need."""
-    keys = {"HOST": str(postgres.directory), "USER": USER, "NAME": database, **database_keys}
+    keys = server.django_keys(database) | database_keys
     setting = {"NODES": list(cluster.addresses.values()), **raftsched}
-    environment = {**SETTINGS, "SHOP_POSTGRES": json.dumps(keys), "SHOP_RAFTSCHED": json.dumps(setting)}
+    environment = {**SETTINGS, "SHOP_DATABASE": json.dumps(keys), "SHOP_RAFTSCHED": json.dumps(setting)}
     migrate = [*MANAGE, "migrate", "--run-syncdb", "--verbosity=0"]
     subprocess.run(migrate, cwd=ROOT, env={**os.environ, **environment}, timeout=DEADLINE_S, check=True)
     return environment

@@ -1,14 +1,14 @@
-"""The outbox on real PostgreSQL: exactly the committed jobs exist, each once, whichever process is killed."""
+"""The outbox on real servers: exactly the committed jobs exist, each once, whichever process is killed."""
 
 import asyncio
 import json
+import re
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-import psycopg
 import pytest
 import sqlalchemy as sql
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
@@ -17,11 +17,18 @@ from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles, 
 from raftsched.outbox import Backlog
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.cluster.harness import Cluster
+from tests.cluster.processes import Process
 from tests.cluster.shops import django_environment, started
+from tests.mysql import MySql
 from tests.postgres import Postgres
 from tests.shop import MANAGE, alchemy
 from tests.shop.roles import ClusterWithRoles
 from tests.waiting import eventually, until
+
+DJANGO_COMMANDS = {
+    "write": [sys.executable, "-m", "tests.shop.write_orders"],
+    "relay": [*MANAGE, "raftsched_outbox", "relay"],
+}
 
 app = Worker()
 
@@ -30,16 +37,48 @@ app = Worker()
 def ship(order: int) -> None: ...
 
 
-# A relay's DELETE waits while the test holds this lock. A kill then hits the relay after it has registered the jobs,
-# and before it has deleted their rows.
-TRAP = """
-CREATE FUNCTION wait_for_test() RETURNS trigger LANGUAGE plpgsql
-    AS $$ BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END $$;
-CREATE TRIGGER trap BEFORE DELETE ON raftsched_outbox EXECUTE FUNCTION wait_for_test()
-"""
-TRAPPED = """
-SELECT pid, application_name FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND NOT granted
-"""
+class Statements(NamedTuple):
+    """The SQL with which a test controls a server's other sessions. A session has its process's name as its user."""
+
+    create_user: str
+    # After `trap`, a relay's DELETE waits while the test holds the lock. A kill then hits the relay after it has
+    # registered the jobs, and before it has deleted their rows.
+    trap: tuple[str, ...]
+    lock: str
+    unlock: str
+    # These select the id and the user of sessions: of all, and of those that wait for the lock.
+    sessions: str
+    trapped: str
+    end_session: str
+
+
+STATEMENTS = {
+    "postgresql": Statements(
+        create_user="CREATE USER {} SUPERUSER",
+        trap=(
+            "CREATE FUNCTION wait_for_test() RETURNS trigger LANGUAGE plpgsql"
+            " AS $$ BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END $$",
+            "CREATE TRIGGER trap BEFORE DELETE ON raftsched_outbox EXECUTE FUNCTION wait_for_test()",
+        ),
+        lock="SELECT pg_advisory_lock(1)",
+        unlock="SELECT pg_advisory_unlock(1)",
+        sessions="SELECT pid, usename FROM pg_stat_activity WHERE datname = current_database()",
+        trapped="AND wait_event = 'advisory'",
+        end_session="SELECT pg_terminate_backend({}, 60000)",
+    ),
+    "mysql": Statements(
+        create_user="CREATE USER {0}; GRANT ALL ON *.* TO {0}",
+        trap=(
+            "CREATE TRIGGER trap BEFORE DELETE ON raftsched_outbox FOR EACH ROW"
+            " DO GET_LOCK(DATABASE(), -1), RELEASE_LOCK(DATABASE())",
+        ),
+        lock="DO GET_LOCK(DATABASE(), -1)",
+        unlock="DO RELEASE_LOCK(DATABASE())",
+        sessions="SELECT id, user FROM performance_schema.processlist WHERE db = DATABASE()",
+        trapped="AND state = 'User lock'",
+        end_session="KILL {}",
+    ),
+}
 
 
 @pytest.fixture
@@ -61,46 +100,64 @@ def admin_of(cluster: Cluster) -> SyncClient:
     return SyncClient(list(cluster.addresses.values()), credentials=tls, token=cluster.protection.admin_token)
 
 
-def value(connection: psycopg.Connection[Any], query: str) -> Any:
-    return connection.execute(query).fetchone()[0]
+def value(connection: sql.Connection, query: str) -> Any:
+    return connection.exec_driver_sql(query).scalar()
 
 
 @contextmanager
-def trapped_relay(connection: psycopg.Connection[Any]) -> Iterator[str]:
+def trapped_relay(connection: sql.Connection) -> Iterator[str]:
     """Yields the name of a relay that has registered jobs and is blocked in its DELETE. That DELETE is aborted."""
-    connection.execute("SELECT pg_advisory_lock(1)")
-    backend, name = until(lambda: connection.execute(TRAPPED).fetchone(), "a relay is about to delete")
+    statements, execute = STATEMENTS[connection.dialect.name], connection.exec_driver_sql
+    execute(statements.lock)
+    trapped = f"{statements.sessions} {statements.trapped}"
+    session, name = until(lambda: execute(trapped).first(), "a relay is about to delete")
     yield name
-    connection.execute("SELECT pg_terminate_backend(%s, 60000)", [backend])
-    connection.execute("SELECT pg_advisory_unlock(1)")
+    # The server may notice the relay's death by itself.
+    with suppress(sql.exc.OperationalError):
+        execute(statements.end_session.format(session))
+    until(lambda: session not in execute(statements.sessions).scalars().all(), "the relay's session has ended")
+    execute(statements.unlock)
 
 
 @pytest.mark.parametrize("library", ["django", "sqlalchemy"])
 @pytest.mark.parametrize(("transactions", "rounds"), [(150, 1), pytest.param(10_000, 10, marks=pytest.mark.soak)])
 def test_exactly_the_committed_jobs_exist_after_kills(
-    cluster: Cluster, postgres: Postgres, database: str, library: str, transactions: int, rounds: int
+    cluster: Cluster, database_server: Postgres | MySql, database: str, library: str, transactions: int, rounds: int
 ) -> None:
-    addresses = list(cluster.addresses.values())
+    engine = sql.create_engine(database_server.url(database), isolation_level="AUTOCOMMIT", poolclass=sql.NullPool)
+    statements = STATEMENTS[engine.name]
     if library == "django":
-        environment = django_environment(postgres, database, cluster, {}, OUTBOX=True, RELAY={"claim": 1})
-        write, relay = [sys.executable, "-m", "tests.shop.write_orders"], [*MANAGE, "raftsched_outbox", "relay"]
+        environment = django_environment(database_server, database, cluster, {}, OUTBOX=True, RELAY={"claim": 1})
     else:
-        environment, url = {"RAFTSCHED_NODES": ",".join(addresses)}, postgres.url(database)
-        alchemy.metadata.create_all(sql.create_engine(url, poolclass=sql.NullPool))
-        write, relay = ([sys.executable, "-m", alchemy.__name__, role, url] for role in ("write", "relay"))
+        environment = {"RAFTSCHED_NODES": ",".join(cluster.addresses.values())}
+        alchemy.metadata.create_all(engine)
     with admin_of(cluster) as client:
         editor = client.create_token("relay", Role.EDITOR, namespace="default", queues=["default"]).token
-    with postgres.connect(database) as connection:
-        connection.execute(TRAP)
+
+    def start(name: str, role: str, variables: dict[str, str]) -> Process:
+        for statement in statements.create_user.format(name).split(";"):
+            connection.exec_driver_sql(statement)
+        if library == "django":
+            variables = variables | {
+                "SHOP_DATABASE": json.dumps(database_server.django_keys(database) | {"USER": name})
+            }
+            command = DJANGO_COMMANDS[role]
+        else:
+            command = [sys.executable, "-m", alchemy.__name__, role, str(engine.url.set(username=name))]
+        return started(cluster, name, command, environment | variables)
+
+    with engine.connect() as connection:
+        for statement in statements.trap:
+            connection.exec_driver_sql(statement)
         # The writer has no token, because it never calls the cluster.
-        of_relay = environment | cluster.protection.environment(editor)
-        relays = {name: started(cluster, name, relay, {**of_relay, "PGAPPNAME": name}) for name in ("one", "two")}
-        writer = started(cluster, "writer", write, environment)
+        of_relay, suffix = cluster.protection.environment(editor), database[-8:]
+        relays = {name: start(name, "relay", of_relay) for name in (f"one_{suffix}", f"two_{suffix}")}
+        writer = start(f"writer_{suffix}", "write", {})
 
         def wait_for_transactions(progress: float) -> None:
-            begun = "SELECT last_value FROM shop_order_id_seq"
-            wanted = max(progress * transactions / rounds, value(connection, begun) + 20)
-            until(lambda: writer.require_alive() or value(connection, begun) >= wanted, "orders are written", 180)
+            last = "SELECT coalesce(max(id), 0) FROM shop_order"
+            wanted = max(progress * transactions / rounds, value(connection, last) + 20)
+            until(lambda: writer.require_alive() or value(connection, last) >= wanted, "orders are written", 180)
 
         for done in range(rounds):
             for process in (writer, *relays.values()):
@@ -121,11 +178,14 @@ def test_exactly_the_committed_jobs_exist_after_kills(
             writer.kill()
             leader.start()
             cluster.wait_serving()
-        # Once the writer's backend is gone, any commit that the writer sent before it was killed has finished.
-        writers = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = ''"
-        until(lambda: value(connection, f"{writers} AND backend_type = 'client backend'") == 1, "the writer has left")
+
+        # Once the writer's session is gone, any commit that the writer sent before it was killed has finished.
+        def has_writer_left() -> bool:
+            return all(user != writer.name for _, user in connection.exec_driver_sql(statements.sessions))
+
+        until(has_writer_left, "the writer has left")
         until(lambda: not value(connection, "SELECT count(*) FROM raftsched_outbox"), "the outbox is empty")
-        committed = [order for (order,) in connection.execute("SELECT id FROM shop_order ORDER BY id")]
+        committed = connection.exec_driver_sql("SELECT id FROM shop_order ORDER BY id").scalars().all()
     with admin_of(cluster) as client:
         ordered = sorted(json.loads(job.payload)["order"] for job in client.list(page_size=1000, linearizable=True))
     assert ordered == committed
@@ -134,9 +194,9 @@ def test_exactly_the_committed_jobs_exist_after_kills(
 
 
 async def test_an_asynchronous_application_writes_and_relays(
-    local: ClusterWithRoles, postgres: Postgres, database: str
+    local: ClusterWithRoles, database_server: Postgres | MySql, database: str
 ) -> None:
-    engine, outbox = create_async_engine(postgres.url(database)), alchemy.outbox
+    engine, outbox = create_async_engine(database_server.async_url(database)), alchemy.outbox
     async with engine.begin() as connection:
         await connection.run_sync(alchemy.metadata.create_all)
 
@@ -166,29 +226,28 @@ async def test_an_asynchronous_application_writes_and_relays(
             await eventually(is_empty, "the outbox is empty")
             with pytest.raises(RuntimeError, match="to_thread"):
                 relay.backlog()
-        assert [one.payload for one in client.list()] == [b"2"]
+            await outbox.aadd(session, job(6))
+            async with engine.begin() as other:
+                await outbox.aadd(other, *[job(7)] * 30)
+            await eventually(is_empty, "the committed rows are sent beside the open transaction")
+        assert [one.payload for one in client.list()] == [b"2", *[b"7"] * 30]
     await engine.dispose()
 
 
 def test_a_relay_leaves_a_connection_that_stays_read_only(
-    local: ClusterWithRoles, postgres: Postgres, database: str, caplog: pytest.LogCaptureFixture
+    local: ClusterWithRoles, database_server: Postgres | MySql, database: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    engine = sql.create_engine(postgres.url(database))
+    engine = sql.create_engine(database_server.url(database))
     alchemy.metadata.create_all(engine)
     with engine.begin() as connection:
         alchemy.outbox.add(connection, JobSpec("ship"))
         # The pool's only connection now acts like one to a primary that has been demoted.
-        connection.exec_driver_sql("SET default_transaction_read_only = on")
+        setting = "transaction_read_only" if engine.name == "mysql" else "default_transaction_read_only"
+        connection.exec_driver_sql(f"SET {setting} = on")
     with alchemy.outbox.relay(engine, app.client, poll=0.01).running():
         until(local.jobs, "the job arrives")
-    assert "read-only transaction" in caplog.text
+    assert re.search("read.only transaction", caplog.text, re.IGNORECASE)
     engine.dispose()
-
-
-def test_a_driver_in_autocommit_mode_is_refused(postgres: Postgres, database: str) -> None:
-    engine = sql.create_engine(postgres.url(database), connect_args={"autocommit": True}, poolclass=sql.NullPool)
-    with engine.begin() as connection, pytest.raises(InvalidField, match="autocommit mode"):
-        alchemy.outbox.add(connection, JobSpec("ship"))
 
 
 @pytest.mark.usefixtures("local")

@@ -23,7 +23,7 @@ outbox = Outbox(metadata)
 def write(engine: sql.Engine) -> None:
     while True:
         with Session(engine) as session:
-            order = session.scalar(orders.insert().returning(orders.c.id))
+            order = session.execute(orders.insert()).inserted_primary_key.id
             outbox.add(session, JobSpec("ship", payload={"order": order}))
             time.sleep(OPEN_S)
             if order % 10:

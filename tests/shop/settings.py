@@ -1,4 +1,4 @@
-"""The shop's settings. It uses SQLite, unless SHOP_POSTGRES has a JSON object with further keys of a database."""
+"""The shop's settings. It uses SQLite, unless SHOP_DATABASE has a JSON object with the keys of another database."""
 
 import gc
 import json
@@ -13,8 +13,13 @@ SECRET_KEY = "only for tests"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["raftsched.django", "tests.shop", *(["django_tasks"] if django.VERSION < (6, 0) else [])]
 DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ("default", "archive")}
-if postgres := os.environ.get("SHOP_POSTGRES"):
-    DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", **json.loads(postgres)}}
+if database := os.environ.get("SHOP_DATABASE"):
+    DATABASES = {"default": json.loads(database)}
+if DATABASES["default"]["ENGINE"].endswith("mysql"):
+    # Django's own choice, mysqlclient, has no wheels for Linux.
+    import pymysql
+
+    pymysql.install_as_MySQLdb()
 # Further databases, each as the keys in which it differs from the default one.
 for alias, keys in json.loads(os.environ.get("SHOP_MORE_DATABASES", "{}")).items():
     DATABASES[alias] = DATABASES["default"] | keys

@@ -53,8 +53,10 @@ class DjangosTable(RelayContract, TransactionTestCase):
 
     def test_a_relay_and_the_command_commit_although_the_settings_turn_autocommit_off(self):
         connection, stop = connections["default"], threading.Event()
+        connection.ensure_connection()
         self.enterContext(mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False))
         self.addCleanup(transaction.set_autocommit, True)
+        self.addCleanup(transaction.rollback)
         ship.send(1)
         ship.send(2)
         row_id = outbox.all_rows().first().id

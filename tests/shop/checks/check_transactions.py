@@ -281,9 +281,11 @@ class OutboxAndAnotherDatabase(TransactionTestCase):
         def view():
             Order.objects.create()
             ship.send(1)
-            execute("DROP TABLE raftsched_outbox")
 
-        with pytest.raises(DatabaseError):
+        def miss_the_table(execute, statement, *arguments):
+            return execute(statement.replace("raftsched_outbox", "missing"), *arguments)
+
+        with pytest.raises(DatabaseError), connection.execute_wrapper(miss_the_table):
             view()
         assert (Order.objects.count(), self.counts()) == (0, (0, 0))
 

@@ -6,6 +6,8 @@ which is an editor. The outbox's clock is frozen.
 
 import contextlib
 import itertools
+import re
+import uuid
 from datetime import timedelta
 from unittest import mock
 
@@ -56,7 +58,8 @@ class RelayContract:
         self.enterContext(later())
 
     def relay_for_queue(self, queue):
-        token = self.cluster.client.create_token(queue, Role.EDITOR, namespace="default", queues=[queue]).token
+        name = uuid.uuid4().hex
+        token = self.cluster.client.create_token(name, Role.EDITOR, namespace="default", queues=[queue]).token
         with mock.patch.object(self.app, "token", token):
             return self.relay(poll=0.01)
 
@@ -159,6 +162,28 @@ class RelayContract:
         self.relay().retry(rows[0].id)
         assert self.relay().hand_over() == 1
         assert self.payloads() == [b"fine", b"second"]
+
+    def test_an_error_keeps_its_characters_and_a_long_one_is_cut(self):
+        self.write(JobSpec("mail", cron="@größer-日本-🎉"), request_id="Bestellung-ü-🎉")
+        with self.assertLogs("raftsched", "ERROR"):
+            self.relay().hand_over()
+        self.write(JobSpec("mail"))
+        refusal = InvalidField(f"begins {'🎉' * 20_000} ends", field="job")
+        with mock.patch("raftsched.outbox.relay.create_each", return_value=[refusal]), self.assertLogs("raftsched"):
+            self.relay().hand_over()
+        short, long = self.relay().set_aside()
+        assert (short.request_id, "@größer-日本-🎉" in short.error) == ("Bestellung-ü-🎉", True)
+        assert re.fullmatch(r"InvalidField: job: begins 🎉{1,2000} \.\.\. 🎉{1,2000} ends", long.error)
+
+    def test_request_ids_and_handlers_that_differ_only_in_case_or_accents_stay_apart(self):
+        for handler, request_id in (("mail", "order-a"), ("Mail", "Order-A"), ("MAIL", "order-ä")):
+            self.write(JobSpec(handler, key="k", payload=request_id, delay=60), request_id=request_id)
+            self.relay()._claim()
+        self.write(JobSpec("mail", key="k", payload="last", delay=60))
+        assert (self.relay().hand_over(), self.relay().backlog().waiting) == (2, 2)
+        with later(minutes=1):
+            assert self.relay().hand_over() == 2
+        assert self.payloads() == [b"Order-A", b"last", "order-ä".encode()]
 
     def test_a_slow_relay_does_not_delete_a_new_row_that_has_an_old_id(self):
         self.write(JobSpec("mail", payload="old"))

@@ -7,7 +7,6 @@ from unittest import mock
 
 import pytest
 import sqlalchemy as sql
-from sqlalchemy.dialects import mysql
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 from raftsched.client import InvalidField, JobSpec, PermissionDenied, Role, SyncClient, Unavailable, Worker
@@ -35,13 +34,18 @@ outbox = Outbox(metadata)
 def ship(order: int) -> None: ...
 
 
-class WithSqlite(unittest.TestCase):
+class WithDatabase(unittest.TestCase):
+    """Uses SQLite. tests/cluster/test_outbox_servers.py runs the tests on servers too."""
+
     def setUp(self):
         self.engine = self.new_engine()
 
+    def new_database(self):
+        """Returns the URL of an empty database."""
+        return f"sqlite:///{self.enterContext(tempfile.TemporaryDirectory())}/shop.db"
+
     def new_engine(self, **options):
-        directory = self.enterContext(tempfile.TemporaryDirectory())
-        engine = sql.create_engine(f"sqlite:///{directory}/shop.db", **options)
+        engine = sql.create_engine(self.new_database(), **options)
         self.addCleanup(engine.dispose)
         metadata.create_all(engine)
         return engine
@@ -55,9 +59,9 @@ class WithSqlite(unittest.TestCase):
             outbox.add(connection, *specs, request_id=request_id)
 
 
-class TestRelay(RelayContract, WithSqlite):
+class TestRelay(RelayContract, WithDatabase):
     app = app
-    change = WithSqlite.write
+    change = WithDatabase.write
 
     def test_a_repeated_transaction_with_a_request_id_does_not_undo_a_later_change(self):
         first = self.digest(), JobSpec("mail"), self.digest(1)
@@ -70,7 +74,7 @@ class TestRelay(RelayContract, WithSqlite):
         return outbox.relay(self.engine, self.client(), **timing)
 
 
-class TestSessions(WithSqlite):
+class TestSessions(WithDatabase):
     def test_only_committed_calls_become_jobs(self):
         self.enterContext(mock.patch.object(app, "namespace", "shop"))
         cluster = self.enterContext(ClusterWithRoles(app))
@@ -155,7 +159,7 @@ def count_rows(engine):
         return connection.scalar(sql.select(sql.func.count()).select_from(outbox.table))
 
 
-class TestFateOfTheTransaction(WithSqlite):
+class TestFateOfTheTransaction(WithDatabase):
     def test_a_savepoint_after_a_write_follows_both_rollbacks(self):
         for is_committed in (False, True):
             session = scoped_session(sessionmaker(self.engine))
@@ -168,28 +172,12 @@ class TestFateOfTheTransaction(WithSqlite):
             (session.commit if is_committed else session.rollback)()
             assert count_rows(self.engine) == is_committed
 
-    def test_a_savepoint_whose_release_would_commit_is_refused(self):
-        with Session(self.engine) as session:
-            with session.begin_nested(), session.begin_nested(), pytest.raises(InvalidField, match="in a savepoint"):
-                outbox.add(session, JobSpec("mail"))
-            outbox.add(session, JobSpec("mail"))
-        assert count_rows(self.engine) == 0
-
-    def test_an_engine_that_sends_begin_itself_is_accepted(self):
-        engine = self.new_engine(connect_args={"isolation_level": None})
-        sql.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
-        with Session(engine) as session, session.begin_nested():
-            outbox.add(session, JobSpec("rolled-back"))
-        with engine.connect() as connection:
-            outbox.add(connection, JobSpec("committed"))
-            connection.commit()
-        assert count_rows(engine) == 1
-
     def test_autocommit_is_refused(self):
+        of_driver = {"isolation_level": None} if self.engine.name == "sqlite" else {"autocommit": True}
         for engine in (
             self.engine.execution_options(isolation_level="AUTOCOMMIT"),
             self.new_engine(isolation_level="AUTOCOMMIT"),
-            self.new_engine(connect_args={"isolation_level": None}),
+            self.new_engine(connect_args=of_driver),
         ):
             for open_one in (engine.begin, sessionmaker(engine).begin):
                 with open_one() as session, pytest.raises(InvalidField, match=r"^session: is in autocommit mode"):
@@ -223,10 +211,25 @@ class TestFateOfTheTransaction(WithSqlite):
         assert count_rows(self.engine) == 2
 
 
+class TestSqlitesDriver(WithDatabase):
+    def test_a_savepoint_whose_release_would_commit_is_refused(self):
+        with Session(self.engine) as session:
+            with session.begin_nested(), session.begin_nested(), pytest.raises(InvalidField, match="in a savepoint"):
+                outbox.add(session, JobSpec("mail"))
+            outbox.add(session, JobSpec("mail"))
+        assert count_rows(self.engine) == 0
+
+    def test_an_engine_that_sends_begin_itself_is_accepted(self):
+        engine = self.new_engine(connect_args={"isolation_level": None})
+        sql.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+        with Session(engine) as session, session.begin_nested():
+            outbox.add(session, JobSpec("rolled-back"))
+        with engine.connect() as connection:
+            outbox.add(connection, JobSpec("committed"))
+            connection.commit()
+        assert count_rows(engine) == 1
+
+
 def test_the_wrong_kind_of_session_is_refused() -> None:
     with pytest.raises(InvalidField, match="await aadd"):
         outbox.add(object(), JobSpec("mail"))
-
-
-def test_mysql_gets_a_column_that_holds_any_payload() -> None:
-    assert "job BLOB(16777215) NOT NULL" in str(sql.schema.CreateTable(outbox.table).compile(dialect=mysql.dialect()))
