@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
@@ -59,6 +60,41 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
     visitor.leave()
     # The other tests count the cluster's dead letters and queues.
     for job in (failed, down):
+        shop.call("POST", f"jobs/{job}:delete")
+
+
+def test_a_failed_line_is_a_problem_while_its_next_run_is_in_progress(
+    visitor: Visitor, shop: Shop, name: str, tmp_path: Path
+) -> None:
+    options = "--shell", f"--name={name}", f"--queue={name}", f"--node={shop.cluster.addresses[1]}"
+    command, interval = "echo disk full; exit 11", {"every": "864000s", "start": from_now(days=9)}
+    job = shop.job(
+        f"{name}/dump", "shell.run", queue=name, payload={"command": command}, max_attempts=1, interval=interval
+    )
+    visitor.open(shop.url, f"queues/{name}")
+    visitor.sees("No worker serves this queue", f"worker --shell --queue {name}", within=visitor.card("Workers"))
+    worker = shop.cluster.start_worker_program(name, [sys.executable, "-m", "raftsched.cli.main", "worker", *options])
+    try:
+        shop.call("POST", f"jobs/{job}:trigger")
+        failed = shop.run_of(job, "DEAD_LETTER")
+        release = tmp_path / "release"
+        shop.call("POST", f"jobs/{job}:trigger", payload={"command": f"until test -e {release}; do sleep 0.1; done"})
+        shop.run_of(job, "RUNNING")
+        visitor.open(shop.url, "hosts")
+        visitor.sees("1 problem in 1 job", within=visitor.main.locator("tbody tr, .hosts li").filter(has_text=name))
+        visitor.open(shop.url, f"hosts?host={name}")
+        result = CommandLine(shop.cluster.addresses[1]).run("--json", "hosts", "--host", name)
+        (line,) = json.loads(result.stdout)["jobs"]
+        assert (result.exit_code, line["status"]) == (1, "FAILED")
+        visitor.sees("1 problem in 1 job", line["detail"], "a run is in progress", command)
+        expect(visitor.main.get_by_role("link", name="Failed")).to_have_attribute("href", f"#/runs/{failed}")
+        visitor.check_accessibility()
+        release.touch()
+        visitor.sees("No problems in 1 job")
+    finally:
+        visitor.leave()
+        worker.terminate()
+        del shop.cluster.workers[name]
         shop.call("POST", f"jobs/{job}:delete")
 
 

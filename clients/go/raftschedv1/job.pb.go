@@ -984,6 +984,10 @@ type Job struct {
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// The latest executions and skips, newest first. ListJobsRequest.recent_runs sets their number. Ignored in requests.
 	RecentRuns []*Run `protobuf:"bytes,46,rep,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
+	// The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set
+	// while later runs wait, run or are skipped. The success of a replay or a backfill clears only a run of the same or an
+	// earlier scheduled time. Set only by ListJobs with `recent_runs`; ignored in requests. Since 2.0.0.
+	UnsuccessfulRun *Run `protobuf:"bytes,69,opt,name=unsuccessful_run,json=unsuccessfulRun,proto3" json:"unsuccessful_run,omitempty"`
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`
 	// Input only: the start and the end of a cron or interval schedule, counted from the request like `delay`.
@@ -1403,6 +1407,13 @@ func (x *Job) GetLastRun() *Run {
 func (x *Job) GetRecentRuns() []*Run {
 	if x != nil {
 		return x.RecentRuns
+	}
+	return nil
+}
+
+func (x *Job) GetUnsuccessfulRun() *Run {
+	if x != nil {
+		return x.UnsuccessfulRun
 	}
 	return nil
 }
@@ -5835,7 +5846,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\x16\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf4\x16\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -5894,7 +5905,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"earlierIds\x12,\n" +
 	"\blast_run\x18- \x01(\v2\x11.raftsched.v1.RunR\alastRun\x122\n" +
 	"\vrecent_runs\x18. \x03(\v2\x11.raftsched.v1.RunR\n" +
-	"recentRuns\x129\n" +
+	"recentRuns\x12<\n" +
+	"\x10unsuccessful_run\x18E \x01(\v2\x11.raftsched.v1.RunR\x0funsuccessfulRun\x129\n" +
 	"\vjitter_mode\x18' \x01(\x0e2\x18.raftsched.v1.JitterModeR\n" +
 	"jitterMode\x12:\n" +
 	"\vstart_delay\x183 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -6506,138 +6518,139 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	79,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
-	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	80,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	80,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
-	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
-	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
-	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
-	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	80,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
-	80,  // 30: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
-	3,   // 31: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
-	4,   // 32: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	79,  // 33: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	79,  // 34: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
-	18,  // 35: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
-	5,   // 36: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	80,  // 37: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	79,  // 38: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	79,  // 39: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
-	6,   // 40: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	80,  // 41: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	80,  // 42: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
-	7,   // 43: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	80,  // 44: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	80,  // 45: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	79,  // 46: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
-	11,  // 47: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	79,  // 48: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	79,  // 49: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	14,  // 50: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
-	14,  // 51: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 52: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
-	24,  // 53: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	33,  // 54: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	31,  // 55: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
-	24,  // 56: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
-	64,  // 57: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
-	33,  // 58: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	25,  // 59: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	34,  // 60: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	65,  // 61: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
-	81,  // 62: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	38,  // 63: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	37,  // 64: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
-	35,  // 65: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 66: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	42,  // 67: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	35,  // 68: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 69: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 70: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	76,  // 71: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 72: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	77,  // 73: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
-	14,  // 74: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 75: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 76: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 77: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 78: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	82,  // 79: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 80: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 81: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 82: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 83: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 84: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 85: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 86: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	79,  // 87: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	79,  // 88: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 89: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 90: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 91: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 92: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	79,  // 93: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	79,  // 94: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 95: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 96: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	79,  // 97: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	79,  // 98: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	14,  // 99: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
-	80,  // 100: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
-	63,  // 101: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
-	66,  // 102: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
-	79,  // 103: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
-	35,  // 104: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 105: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
-	14,  // 106: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
-	69,  // 107: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
-	78,  // 108: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
-	69,  // 109: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
-	74,  // 110: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
-	24,  // 111: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 112: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 113: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 114: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 115: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 116: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 117: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 118: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 119: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 120: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 121: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 122: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 123: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 124: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 125: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	64,  // 126: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
-	67,  // 127: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
-	70,  // 128: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
-	72,  // 129: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
-	25,  // 130: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 131: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 132: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 133: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 134: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 135: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 136: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 137: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 138: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 139: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 140: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 141: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 142: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 143: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 144: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	65,  // 145: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
-	68,  // 146: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
-	71,  // 147: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
-	73,  // 148: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
-	130, // [130:149] is the sub-list for method output_type
-	111, // [111:130] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	23,  // 22: raftsched.v1.Job.unsuccessful_run:type_name -> raftsched.v1.Run
+	2,   // 23: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
+	80,  // 24: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	80,  // 25: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	15,  // 26: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
+	16,  // 27: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
+	0,   // 28: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
+	1,   // 29: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
+	80,  // 30: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	80,  // 31: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
+	3,   // 32: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
+	4,   // 33: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
+	79,  // 34: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	79,  // 35: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	18,  // 36: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
+	5,   // 37: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
+	80,  // 38: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	79,  // 39: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	79,  // 40: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	6,   // 41: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
+	80,  // 42: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	80,  // 43: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	7,   // 44: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
+	80,  // 45: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	80,  // 46: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	79,  // 47: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	11,  // 48: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
+	79,  // 49: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	79,  // 50: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	14,  // 51: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
+	14,  // 52: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 53: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
+	24,  // 54: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
+	33,  // 55: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	31,  // 56: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
+	24,  // 57: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
+	64,  // 58: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
+	33,  // 59: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 60: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	34,  // 61: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	65,  // 62: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
+	81,  // 63: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	38,  // 64: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	37,  // 65: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
+	35,  // 66: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 67: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	42,  // 68: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 69: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 70: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 71: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	76,  // 72: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 73: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	77,  // 74: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	14,  // 75: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 76: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 77: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 78: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 79: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	82,  // 80: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 81: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 82: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 83: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 84: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 85: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 86: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 87: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	79,  // 88: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	79,  // 89: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 90: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 91: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 92: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 93: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	79,  // 94: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	79,  // 95: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 96: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 97: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	79,  // 98: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	79,  // 99: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	14,  // 100: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
+	80,  // 101: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
+	63,  // 102: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
+	66,  // 103: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
+	79,  // 104: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
+	35,  // 105: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 106: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
+	14,  // 107: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
+	69,  // 108: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
+	78,  // 109: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	69,  // 110: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
+	74,  // 111: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
+	24,  // 112: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 113: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 114: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 115: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 116: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 117: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 118: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 119: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 120: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 121: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 122: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 123: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 124: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 125: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 126: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	64,  // 127: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
+	67,  // 128: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
+	70,  // 129: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
+	72,  // 130: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
+	25,  // 131: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 132: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 133: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 134: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 135: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 136: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 137: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 138: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 139: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 140: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 141: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 142: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 143: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 144: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 145: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	65,  // 146: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
+	68,  // 147: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
+	71,  // 148: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
+	73,  // 149: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
+	131, // [131:150] is the sub-list for method output_type
+	112, // [112:131] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }

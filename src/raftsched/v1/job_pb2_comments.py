@@ -57,6 +57,7 @@ COMMENTS = {
     'raftsched.v1.Job.earlier_ids': 'The replaced and pruned jobs with this name that a cancel by name would also cancel. Set only by GetJob by name; ignored in requests. Since 0.3.0.',
     'raftsched.v1.Job.last_run': 'The newest execution, if it is still kept. Ignored in requests.',
     'raftsched.v1.Job.recent_runs': 'The latest executions and skips, newest first. ListJobsRequest.recent_runs sets their number. Ignored in requests.',
+    'raftsched.v1.Job.unsuccessful_run': 'The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set while later runs wait, run or are skipped. The success of a replay or a backfill clears only a run of the same or an earlier scheduled time. Set only by ListJobs with `recent_runs`; ignored in requests. Since 2.0.0.',
     'raftsched.v1.Job.jitter_mode': 'Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.',
     'raftsched.v1.Job.start_delay': 'Input only: the start and the end of a cron or interval schedule, counted from the request like `delay`.',
     'raftsched.v1.Job.parent': 'The execution that spawned this job, if any. Ignored in requests. Since 0.4.0.',

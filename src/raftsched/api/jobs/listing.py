@@ -11,6 +11,7 @@ from raftsched.api.search.paging import Listing, Paging, decode_text_token, enco
 from raftsched.api.search.search_page import SearchPage, job_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
+from raftsched.state.queries.failing import unsuccessful_run
 from raftsched.state.queries.jobs import listed_record, waiting_of
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import contents, host_jobs, jobs
@@ -130,6 +131,8 @@ class JobListing:
             for run in recent_runs(view, record, self._request.recent_runs):
                 waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
+            if found := unsuccessful_run(view, job_id, record.row.last_execution):
+                job.unsuccessful_run.CopyFrom(run_message(found, waiting_of(view, *found)))
         return job
 
 

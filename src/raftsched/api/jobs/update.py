@@ -44,6 +44,7 @@ OUTPUT_ONLY = (
     "earlier_ids",
     "last_run",
     "recent_runs",
+    "unsuccessful_run",
     "pause_time",
     "workflow_id",
     "workflow_name",

@@ -59,7 +59,8 @@ def hosts(
 
     NAME is a job that an `apply` file declares with `hosts`. Without NAME or --label, the command lists recurring
     jobs. Each line shows a job's latest tick, and problems come first. The exit code is 1 if a job has failed, has
-    written to standard error, was skipped, is paused or has no worker, and 3 if no job matches.
+    written to standard error, was skipped, is paused or has no worker, and 3 if no job matches. A failed or cancelled
+    run is a problem until a run succeeds, also while the next one is in progress.
 
     \b
     Examples:

@@ -1,5 +1,6 @@
 """Decides how the latest tick of each job went, from the list of jobs and the node's judgement of their hosts.
 
+The node also decides whether an earlier run still counts against a job, in `Job.unsuccessful_run`.
 `dashboard/lib/host-status.js` has the same rules, and `tests/dashboard/test_hosts.py` compares the two. The dashboard
 adds WROTE_ERRORS in `pages/hosts.js`.
 """
@@ -58,7 +59,8 @@ _Finding = tuple[Status, str]
 class HostStatus:
     """One job's line. `status` is the most serious finding, and `detail` has all findings in words.
 
-    `scheduled_for` is the time of the latest tick, whether it ran or not, and `execution_id` the latest run.
+    `scheduled_for` is the time of the latest tick, whether it ran or not. `execution_id` is the run that has failed or
+    was cancelled since the last success, and otherwise the latest run.
     """
 
     host: str
@@ -104,6 +106,9 @@ def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
     if not findings:
         findings.append((Status.NO_RUN, "its runs are no longer kept" if job.last_execution_id else "not due yet"))
     latest = findings[0][0]
+    if (unsuccessful := job.unsuccessful_run) and (finding := _unsuccessful(unsuccessful, run)):
+        findings.append(finding)
+    shown = unsuccessful or run
     if error is not None:
         findings.append((Status.WROTE_ERRORS, f"it wrote to standard error: {warning_line(error)}"))
     if job.state is JobState.PAUSED:
@@ -126,9 +131,17 @@ def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
         is_problem=_RANKS[status] < _RANKS[Status.WAITING],
         detail="" if status in (Status.RUNNING, Status.SUCCEEDED) else "; ".join(words for _, words in findings),
         scheduled_for=tick.scheduled_for if tick else None,
-        execution_id=run.execution_id if run else None,
+        execution_id=shown.execution_id if shown else None,
         next_run_time=job.next_run_time,
     )
+
+
+def _unsuccessful(run: Run, latest: Run | None) -> _Finding | None:
+    """Returns the finding about a job's unsuccessful run, unless that of its `latest` run already says the same."""
+    if run.outcome not in (RunOutcome.DEAD_LETTER, RunOutcome.FAILED, RunOutcome.CANCELLED):
+        return Status.RETRYING, run.error or "an attempt has failed"
+    is_latest = latest is not None and latest.execution_id == run.execution_id
+    return None if is_latest else (_STATUS_OF_OUTCOME[run.outcome], _describe(run))
 
 
 def _latest_skip(job: Job, run: Run | None) -> Run | None:

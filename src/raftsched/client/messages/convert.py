@@ -201,6 +201,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) 
         earlier_ids=tuple(job.earlier_ids),
         last_run=run_value(job.last_run) if job.HasField("last_run") else None,
         recent_runs=tuple(map(run_value, job.recent_runs)),
+        unsuccessful_run=run_value(job.unsuccessful_run) if job.HasField("unsuccessful_run") else None,
         parent=from_message(values.Parent, job.parent) if job.HasField("parent") else None,
         children=from_message(values.ChildCounts, job.children) if job.HasField("children") else None,
         pause_time=optional_time(job, "pause_time"),
@@ -313,9 +314,12 @@ def dead_letter_value(dead: execution_pb2.DeadLetter) -> values.DeadLetter:
 
 
 def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.ClusterStatus:
+    # A response without `kept` omits all counts. Their fields cannot tell that from 0.
+    counts = {name: getattr(status, name) for name in ("jobs", "executions", "dead_letters")}
     return from_message(
         cluster_values.ClusterStatus,
         status,
+        **(counts if status.HasField("kept") else dict.fromkeys(counts)),
         clock_ahead=duration_value(status.clock_ahead) or None,
         clock_set_back_by=duration_value(status.clock_set_back_by) or None,
         level=status.level or 1,

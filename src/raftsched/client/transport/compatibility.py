@@ -37,6 +37,8 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.earlier_ids": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.last_run": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.recent_runs": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.Job.unsuccessful_run": NewField("2.0.0", is_droppable=True),
+    "raftsched.v1.AuditFilter.exclude_creates": NewField("2.0.0"),
     "raftsched.v1.Job.workflow_name": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.cron_words": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.step": NewField("0.3.0", is_droppable=True),

@@ -1,4 +1,5 @@
 // Decides how the latest tick of each job went, from its runs and the node's judgement of its host.
+// The node also decides whether an earlier run still counts against a job, in its `unsuccessful_run`.
 // cli/hosts/statuses.py has the same rules, and tests/dashboard/test_hosts.py compares the two.
 
 export const SHELL_HANDLER = "shell.run";
@@ -34,7 +35,7 @@ const SKIP_WORDS = {
 /** @typedef {[status: string, words: string]} Finding */
 /**
  * One job's line. `status` is the most serious finding, and `detail` has all findings in words. `judged` is the node's
- * judgement of the host, if the job has a run ahead.
+ * judgement of the host, if the job has a run ahead. `run` is the unsuccessful run, or else the latest.
  * @typedef {{host: string, job: Api.Job, run?: Api.Run, tick?: string | null, status: string, isProblem: boolean,
  *   detail: string, judged?: Api.Host}} HostStatus
  */
@@ -79,6 +80,7 @@ function hostStatus(job, host) {
   if (!findings.length)
     findings.push(["NO_RUN", job.last_execution_id ? "its runs are no longer kept" : "not due yet"]);
   const [[latest]] = findings;
+  if (job.unsuccessful_run) findings.push(...unsuccessfulFindings(job.unsuccessful_run, run));
   if (job.status === "PAUSED") findings.push(["PAUSED", `the job is paused${job.pause_note && `: ${job.pause_note}`}`]);
   const needsHost = job.next_run_at || ["WAITING", "RETRYING", "RUNNING"].includes(latest);
   if (host && needsHost) findings.push(...hostFindings(job, host, latest === "RUNNING"));
@@ -86,7 +88,7 @@ function hostStatus(job, host) {
   return {
     host: job.labels[HOST_LABEL] || job.queue,
     job,
-    run,
+    run: job.unsuccessful_run ?? run,
     tick: (skip ?? run)?.scheduled_for,
     status,
     isProblem: rank(status) < rank("WAITING"),
@@ -103,6 +105,16 @@ function latestSkip(recent, run) {
   const skip = recent.find(({ skip_reason }) => skip_reason && !INTENDED_SKIPS.includes(skip_reason));
   if (!skip || !run || tickMs(skip) > tickMs(run)) return skip;
   return tickMs(skip) === tickMs(run) && run.outcome === "CANCELLED" ? skip : undefined;
+}
+
+/**
+ * Yields the finding about a job's unsuccessful run, unless that of its `latest` run already says the same.
+ * @param {Api.Run} run @param {Api.Run | undefined} latest @returns {Generator<Finding>}
+ */
+function* unsuccessfulFindings(run, latest) {
+  if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome ?? ""))
+    yield ["RETRYING", run.error || "an attempt has failed"];
+  else if (run.execution_id !== latest?.execution_id) yield runFinding(run);
 }
 
 /** @param {Api.Run} run @returns {Finding} */

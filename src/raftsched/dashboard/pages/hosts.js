@@ -81,7 +81,10 @@ export function hostsPage() {
         rows.length > 0 && (listsJobs ? jobList(rows) : hostList(rows)),
         !rows.length &&
           !jobs.pending &&
-          empty("No job matches", prose("Declare a job with `hosts` in an apply file, or import a crontab.")),
+          empty(
+            listsJobs || namespace ? "No job matches" : "No hosts yet",
+            prose("Declare a job with `hosts` in an apply file, or import a crontab."),
+          ),
         byName &&
           h(
             "p.muted",
@@ -275,6 +278,7 @@ function hostLine(one) {
     "li",
     { key: one.job.job_id },
     h("div.row", {}, hostJobLink(one), statusLink(one)),
+    commandLine(one),
     h("div.detail", {}, hostLink(one), one.tick && [" · ", ago(one.tick)], detailOf(one) && ` · ${detailOf(one)}`),
   );
 }

@@ -26,7 +26,7 @@ from raftsched.store.executions.index import change_ms, is_resolved
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
-from raftsched.v1.execution_pb2 import ExecutionFilter
+from raftsched.v1.execution_pb2 import EXECUTION_CAUSE_BACKFILL, EXECUTION_CAUSE_REPLAY, ExecutionFilter
 
 # `failing_jobs` runs three searches: for dead letters, for executions that wait for a retry, and for retries that are
 # ready or leased. Each stops at this many executions, or this much work in roughly microseconds.
@@ -41,6 +41,8 @@ _RECOVERY_LINKS = 10
 MAX_STREAK_LINKS = 1_000
 # How many silent exits are passed in the search for a later success, besides _RECOVERY_LINKS other executions.
 _SILENT_LINKS = 200
+# How many executions `unsuccessful_run` passes that decide nothing, such as those that wait for a worker.
+_UNDECIDED_LINKS = 200
 
 
 @dataclass(slots=True)
@@ -156,6 +158,31 @@ def streak_of(view: View, job: FailingJob) -> Streak:
         if _has_failed(execution_row):
             executions, since_ms = executions + 1, min(since_ms, _began_ms(execution_row))
     return Streak(executions, since_ms, is_partial=False)
+
+
+def unsuccessful_run(view: View, job: int, newest: int) -> Found | None:
+    """Returns the job's newest execution that has failed an attempt or was cancelled, unless it has succeeded since.
+
+    `newest` is the job's newest execution. A replay or a backfill is about an earlier tick, so its success does not
+    make up for a later tick, and its cancel does not count.
+    """
+    made_up_ms = -1
+    for execution, execution_row, _ in islice(chain(view, job, newest), _UNDECIDED_LINKS):
+        # A removed execution counts as a success, because retention never removes an unresolved failure.
+        if execution_row is None:
+            return None
+        status = execution_row[rows.EXECUTION_STATUS]
+        tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+        is_of_earlier_tick = rows.cause_of(execution_row) in (EXECUTION_CAUSE_REPLAY, EXECUTION_CAUSE_BACKFILL)
+        if status == ExecutionState.SUCCEEDED:
+            if not is_of_earlier_tick:
+                return None
+            made_up_ms = max(made_up_ms, tick_ms)
+        elif tick_ms > made_up_ms and (
+            _has_failed(execution_row) or (status == ExecutionState.CANCELLED and not is_of_earlier_tick)
+        ):
+            return execution, execution_row
+    return None
 
 
 def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob | None:

@@ -1,11 +1,13 @@
 """`raftsched hosts` against a real node, whose only worker serves the host "shell"."""
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.cli.hosts import command as hosts_command
+from raftsched.cli.hosts.statuses import RECENT_RUNS
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
@@ -17,7 +19,7 @@ jobs:
     hosts: [{hosts}]
     every: 30d
     start: in 9d
-    retry: {{max_attempts: 1}}
+    retry: {{{retry}}}
     payload: {{command: "{command}"}}
 """
 
@@ -26,13 +28,19 @@ class Fleet:
     def __init__(self, cli: CommandLine, namespace: str) -> None:
         self._cli, self._place = cli, ("--namespace", namespace)
 
-    def apply(self, *hosts: str, command: str = "true") -> dict[str, str]:
-        file = FILE.format(hosts=", ".join(hosts), command=command).encode()
+    def apply(self, *hosts: str, command: str = "true", retry: str = "max_attempts: 1") -> dict[str, str]:
+        file = FILE.format(hosts=", ".join(hosts), command=command, retry=retry).encode()
         results = self._cli.document("apply", "-", "--prune", *self._place, given=file)["results"]
         return {one["name"]: one["outcome"] for one in results}
 
     def job(self, *arguments: str) -> None:
         self._cli.text("job", *arguments, *self._place)
+
+    def trigger(self, command: str) -> None:
+        self.job("trigger", "shell/backup", "--payload", json.dumps({"command": command}))
+
+    def wait_for_detail(self, text: str) -> Any:
+        return until(lambda: text in (line := self.lines("backup")[0])["detail"] and line, f"the detail {text}")
 
     def lines(self, *arguments: str) -> list[Any]:
         result = self._cli.run("--json", "hosts", *arguments, *self._place)
@@ -59,7 +67,7 @@ def test_adding_or_removing_a_host_changes_only_its_job(cli: CommandLine) -> Non
     assert [one["job_name"] for one in fleet.lines("--host", "web1")] == ["web1/backup"]
     assert "1 no worker, 1 no run" in cli.run("hosts", "--namespace", "hosts-changed").stdout
     assert cli.failure("hosts", "bakup", "--namespace", "hosts-changed")[0] == 3
-    other = FILE.format(hosts="db1,\n      web1", command="true").replace("fleet", "other").encode()
+    other = FILE.format(hosts="db1,\n      web1", command="true", retry="").replace("fleet", "other").encode()
     _, error = cli.failure("apply", "-", "--namespace", "hosts-changed", given=other)
     assert error["message"].startswith("-:7: jobs.backup.hosts[1]: ")
 
@@ -80,6 +88,55 @@ def test_the_status_follows_the_latest_tick(cli: CommandLine) -> None:
     fleet.job("trigger", "shell/backup")
     assert "the previous run had not finished" in fleet.wait_for("SKIPPED")["detail"]
     cli.text("execution", "cancel", str(running["execution_id"]))
+
+
+def test_a_failure_is_a_problem_until_a_run_succeeds(cli: CommandLine, tmp_path: Path) -> None:
+    fleet, release = Fleet(cli, "hosts-failing"), tmp_path / "release"
+    fleet.apply(SHELL_QUEUE, command="echo No space left; exit 11")
+    fleet.job("trigger", "shell/backup")
+    failed = fleet.wait_for("FAILED")["execution_id"]
+    fleet.trigger(f"until test -e {release}; do sleep 0.05; done")
+    line = fleet.wait_for_detail("a run is in progress")
+    assert (line["status"], line["is_problem"], line["execution_id"]) == ("FAILED", True, failed)
+    assert "No space left" in line["detail"]
+    # These skips push the failure out of the job's recent runs.
+    for _ in range(RECENT_RUNS + 1):
+        fleet.job("trigger", "shell/backup")
+    assert fleet.wait_for_detail("skipped")["status"] == "FAILED"
+    release.touch()
+    until(lambda: "the last run succeeded" in fleet.lines()[0]["detail"], "the run has succeeded")
+    fleet.trigger("true")
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
+
+
+def test_a_running_retry_and_a_cancel_are_problems_until_a_run_succeeds(cli: CommandLine, tmp_path: Path) -> None:
+    fleet, tried = Fleet(cli, "hosts-retried"), tmp_path / "tried"
+    fleet.apply(SHELL_QUEUE, retry="max_attempts: 2, initial_backoff: 10ms")
+    fleet.trigger(f"test -e {tried} && exec sleep 600; touch {tried}; echo No space left; exit 11")
+    line = until(lambda: tried.exists() and fleet.wait_for_detail("No space left; a run is in progress"), "the retry")
+    assert (line["status"], line["is_problem"]) == ("RETRYING", True)
+    cli.text("execution", "cancel", str(line["execution_id"]))
+    fleet.wait_for("CANCELLED")
+    fleet.trigger(f"while test -e {tried}; do sleep 0.05; done")
+    assert fleet.wait_for_detail("a run is in progress")["status"] == "CANCELLED"
+    tried.unlink()
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
+
+
+def test_a_replay_makes_up_only_for_its_own_and_earlier_ticks(cli: CommandLine, tmp_path: Path) -> None:
+    fleet, mended = Fleet(cli, "hosts-replayed"), tmp_path / "mended"
+    fleet.apply(SHELL_QUEUE, command=f"cat {mended}")
+    failed: list[int] = []
+    for _ in range(2):
+        fleet.job("trigger", "shell/backup")
+        failed.append(until(lambda: (run := fleet.wait_for("FAILED")["execution_id"]) not in failed and run, "a run"))
+    mended.touch()
+    cli.text("dead-letter", "replay", str(failed[0]))
+    job = str(fleet.lines()[0]["job_id"])
+    until(lambda: cli.document("job", "get", job)["last_run"]["outcome"] == "SUCCEEDED", "the replay has succeeded")
+    assert [(one["status"], one["execution_id"]) for one in fleet.lines()] == [("FAILED", failed[1])]
+    cli.text("dead-letter", "replay", str(failed[1]))
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
 
 
 def test_standard_error_is_a_problem_until_a_clean_run(cli: CommandLine) -> None:
