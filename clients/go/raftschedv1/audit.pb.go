@@ -344,13 +344,17 @@ type AuditFilter struct {
 	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// A caller's name or stated name. "ann" also finds "ann@host" and "CN=ann,O=Shop".
 	Caller string `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
-	// An action such as "job.pause", or a kind such as "job".
+	// An action such as "job.pause", or its words in any order and case, as in "Pause job". Fewer words, such as "job" or
+	// "pause", match every action that has them.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
 	// The range includes start and excludes end.
-	Start         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
-	End           *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Start *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
+	End   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
+	// Omits what applications do in great numbers: the action "job.create", and all changes of named schedules.
+	// Since 2.0.0.
+	ExcludeCreates bool `protobuf:"varint,8,opt,name=exclude_creates,json=excludeCreates,proto3" json:"exclude_creates,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AuditFilter) Reset() {
@@ -430,6 +434,13 @@ func (x *AuditFilter) GetEnd() *timestamppb.Timestamp {
 		return x.End
 	}
 	return nil
+}
+
+func (x *AuditFilter) GetExcludeCreates() bool {
+	if x != nil {
+		return x.ExcludeCreates
+	}
+	return false
 }
 
 type ListAuditRecordsRequest struct {
@@ -594,7 +605,7 @@ const file_raftsched_v1_audit_proto_rawDesc = "" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x1b\n" +
 	"\x06before\x18\x02 \x01(\tH\x00R\x06before\x88\x01\x01\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\tR\x05afterB\t\n" +
-	"\a_before\"\xed\x01\n" +
+	"\a_before\"\x96\x02\n" +
 	"\vAuditFilter\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x19\n" +
 	"\bjob_name\x18\x02 \x01(\tR\ajobName\x12\x1c\n" +
@@ -602,7 +613,8 @@ const file_raftsched_v1_audit_proto_rawDesc = "" +
 	"\x06caller\x18\x04 \x01(\tR\x06caller\x12\x16\n" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x120\n" +
 	"\x05start\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
-	"\x03end\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x03end\"\xb7\x01\n" +
+	"\x03end\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12'\n" +
+	"\x0fexclude_creates\x18\b \x01(\bR\x0eexcludeCreates\"\xb7\x01\n" +
 	"\x17ListAuditRecordsRequest\x121\n" +
 	"\x06filter\x18\x01 \x01(\v2\x19.raftsched.v1.AuditFilterR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +

@@ -26,8 +26,12 @@ from raftsched.client import AuditChange, AuditRecord
 )
 @click.option("--caller", type=NON_EMPTY, metavar="NAME", help="Match this caller; ann also finds ann@host and CN=ann.")
 @click.option(
-    "--action", type=NON_EMPTY, metavar="NAME", help="Match an action such as job.pause, or a kind such as job."
+    "--action",
+    type=NON_EMPTY,
+    metavar="NAME",
+    help="Match an action such as job.pause, or a word such as job or pause.",
 )
+@click.option("--exclude-creates", is_flag=True, help="Omit job.create, and all changes of named schedules.")
 @click.option("--since", metavar="TIME", help="Show changes from this time on: '12h', 'yesterday 22:00'.")
 @click.option("--until", metavar="TIME", help="Show only changes before this time.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
@@ -40,6 +44,7 @@ def audit(
     namespace: str,
     caller: str | None,
     action: str | None,
+    exclude_creates: bool,
     since: str | None,
     until: str | None,
     tz: ZoneInfo | None,
@@ -65,6 +70,7 @@ def audit(
             namespace=namespace,
             caller=caller or "",
             action=action or "",
+            exclude_creates=exclude_creates,
             since=past_time(since, tz, "--since") if since else None,
             until=past_time(until, tz, "--until") if until else None,
             linearizable=True,

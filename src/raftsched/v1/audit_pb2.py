@@ -26,15 +26,15 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/audit.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"f\n\x06\x43\x61ller\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x05proof\x18\x02 \x01(\x0e\x32\x19.raftsched.v1.CallerProof\x12\x13\n\x0bstated_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\"\xe9\x01\n\x0b\x41uditRecord\x12\n\n\x02id\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12$\n\x06\x63\x61ller\x18\x03 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\x0e\n\x06\x61\x63tion\x18\x04 \x01(\t\x12\x11\n\tnamespace\x18\x05 \x01(\t\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x0e\n\x06job_id\x18\x07 \x01(\x04\x12\x11\n\tjob_count\x18\x08 \x01(\x04\x12*\n\x07\x63hanges\x18\t \x03(\x0b\x32\x19.raftsched.v1.AuditChange\"K\n\x0b\x41uditChange\x12\r\n\x05\x66ield\x18\x01 \x01(\t\x12\x13\n\x06\x62\x65\x66ore\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\tB\t\n\x07_before\"\xb6\x01\n\x0b\x41uditFilter\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x10\n\x08job_name\x18\x02 \x01(\t\x12\x11\n\tnamespace\x18\x03 \x01(\t\x12\x0e\n\x06\x63\x61ller\x18\x04 \x01(\t\x12\x0e\n\x06\x61\x63tion\x18\x05 \x01(\t\x12)\n\x05start\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x94\x01\n\x17ListAuditRecordsRequest\x12)\n\x06\x66ilter\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.AuditFilter\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x9f\x01\n\x18ListAuditRecordsResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.raftsched.v1.AuditRecord\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\x12/\n\x0bsearched_to\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp*\x92\x01\n\x0b\x43\x61llerProof\x12\x1c\n\x18\x43\x41LLER_PROOF_UNSPECIFIED\x10\x00\x12\x17\n\x13\x43\x41LLER_PROOF_STATED\x10\x01\x12\x1c\n\x18\x43\x41LLER_PROOF_CERTIFICATE\x10\x02\x12\x16\n\x12\x43\x41LLER_PROOF_TOKEN\x10\x03\x12\x16\n\x12\x43\x41LLER_PROOF_PROXY\x10\x04\x32q\n\x0c\x41uditService\x12\x61\n\x10ListAuditRecords\x12%.raftsched.v1.ListAuditRecordsRequest\x1a&.raftsched.v1.ListAuditRecordsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/audit.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"f\n\x06\x43\x61ller\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x05proof\x18\x02 \x01(\x0e\x32\x19.raftsched.v1.CallerProof\x12\x13\n\x0bstated_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\"\xe9\x01\n\x0b\x41uditRecord\x12\n\n\x02id\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12$\n\x06\x63\x61ller\x18\x03 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\x0e\n\x06\x61\x63tion\x18\x04 \x01(\t\x12\x11\n\tnamespace\x18\x05 \x01(\t\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x0e\n\x06job_id\x18\x07 \x01(\x04\x12\x11\n\tjob_count\x18\x08 \x01(\x04\x12*\n\x07\x63hanges\x18\t \x03(\x0b\x32\x19.raftsched.v1.AuditChange\"K\n\x0b\x41uditChange\x12\r\n\x05\x66ield\x18\x01 \x01(\t\x12\x13\n\x06\x62\x65\x66ore\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\tB\t\n\x07_before\"\xcf\x01\n\x0b\x41uditFilter\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x10\n\x08job_name\x18\x02 \x01(\t\x12\x11\n\tnamespace\x18\x03 \x01(\t\x12\x0e\n\x06\x63\x61ller\x18\x04 \x01(\t\x12\x0e\n\x06\x61\x63tion\x18\x05 \x01(\t\x12)\n\x05start\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x17\n\x0f\x65xclude_creates\x18\x08 \x01(\x08\"\x94\x01\n\x17ListAuditRecordsRequest\x12)\n\x06\x66ilter\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.AuditFilter\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x9f\x01\n\x18ListAuditRecordsResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.raftsched.v1.AuditRecord\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\x12/\n\x0bsearched_to\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp*\x92\x01\n\x0b\x43\x61llerProof\x12\x1c\n\x18\x43\x41LLER_PROOF_UNSPECIFIED\x10\x00\x12\x17\n\x13\x43\x41LLER_PROOF_STATED\x10\x01\x12\x1c\n\x18\x43\x41LLER_PROOF_CERTIFICATE\x10\x02\x12\x16\n\x12\x43\x41LLER_PROOF_TOKEN\x10\x03\x12\x16\n\x12\x43\x41LLER_PROOF_PROXY\x10\x04\x32q\n\x0c\x41uditService\x12\x61\n\x10ListAuditRecords\x12%.raftsched.v1.ListAuditRecordsRequest\x1a&.raftsched.v1.ListAuditRecordsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.audit_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CALLERPROOF']._serialized_start=1015
-  _globals['_CALLERPROOF']._serialized_end=1161
+  _globals['_CALLERPROOF']._serialized_start=1040
+  _globals['_CALLERPROOF']._serialized_end=1186
   _globals['_CALLER']._serialized_start=99
   _globals['_CALLER']._serialized_end=201
   _globals['_AUDITRECORD']._serialized_start=204
@@ -42,11 +42,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUDITCHANGE']._serialized_start=439
   _globals['_AUDITCHANGE']._serialized_end=514
   _globals['_AUDITFILTER']._serialized_start=517
-  _globals['_AUDITFILTER']._serialized_end=699
-  _globals['_LISTAUDITRECORDSREQUEST']._serialized_start=702
-  _globals['_LISTAUDITRECORDSREQUEST']._serialized_end=850
-  _globals['_LISTAUDITRECORDSRESPONSE']._serialized_start=853
-  _globals['_LISTAUDITRECORDSRESPONSE']._serialized_end=1012
-  _globals['_AUDITSERVICE']._serialized_start=1163
-  _globals['_AUDITSERVICE']._serialized_end=1276
+  _globals['_AUDITFILTER']._serialized_end=724
+  _globals['_LISTAUDITRECORDSREQUEST']._serialized_start=727
+  _globals['_LISTAUDITRECORDSREQUEST']._serialized_end=875
+  _globals['_LISTAUDITRECORDSRESPONSE']._serialized_start=878
+  _globals['_LISTAUDITRECORDSRESPONSE']._serialized_end=1037
+  _globals['_AUDITSERVICE']._serialized_start=1188
+  _globals['_AUDITSERVICE']._serialized_end=1301
 # @@protoc_insertion_point(module_scope)

@@ -66,7 +66,7 @@ class AuditChange(_message.Message):
     def __init__(self, field: _Optional[str] = ..., before: _Optional[str] = ..., after: _Optional[str] = ...) -> None: ...
 
 class AuditFilter(_message.Message):
-    __slots__ = ("job_id", "job_name", "namespace", "caller", "action", "start", "end")
+    __slots__ = ("job_id", "job_name", "namespace", "caller", "action", "start", "end", "exclude_creates")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
@@ -74,6 +74,7 @@ class AuditFilter(_message.Message):
     ACTION_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDE_CREATES_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     job_name: str
     namespace: str
@@ -81,7 +82,8 @@ class AuditFilter(_message.Message):
     action: str
     start: _timestamp_pb2.Timestamp
     end: _timestamp_pb2.Timestamp
-    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., namespace: _Optional[str] = ..., caller: _Optional[str] = ..., action: _Optional[str] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    exclude_creates: bool
+    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., namespace: _Optional[str] = ..., caller: _Optional[str] = ..., action: _Optional[str] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., exclude_creates: bool = ...) -> None: ...
 
 class ListAuditRecordsRequest(_message.Message):
     __slots__ = ("filter", "page_size", "page_token", "read")

@@ -25,7 +25,8 @@ COMMENTS = {
     'raftsched.v1.AuditFilter.job_name': 'Instead of job_id: the job that has this name, or else the last job that was recorded under it.',
     'raftsched.v1.AuditFilter.namespace': 'The namespace of job_name, "default" when empty. Without job_name, only records of this namespace match.',
     'raftsched.v1.AuditFilter.caller': 'A caller\'s name or stated name. "ann" also finds "ann@host" and "CN=ann,O=Shop".',
-    'raftsched.v1.AuditFilter.action': 'An action such as "job.pause", or a kind such as "job".',
+    'raftsched.v1.AuditFilter.action': 'An action such as "job.pause", or its words in any order and case, as in "Pause job". Fewer words, such as "job" or "pause", match every action that has them.',
     'raftsched.v1.AuditFilter.start': 'The range includes start and excludes end.',
+    'raftsched.v1.AuditFilter.exclude_creates': 'Omits what applications do in great numbers: the action "job.create", and all changes of named schedules. Since 2.0.0.',
     'raftsched.v1.ListAuditRecordsResponse.searched_to': 'The time of the oldest record that was scanned; set together with next_page_token.',
 }

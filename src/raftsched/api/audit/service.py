@@ -3,6 +3,7 @@
 A filter by job name matches the records of the name's current job and of the earlier jobs with that name.
 """
 
+import re
 from dataclasses import replace
 
 from raftsched.api.audit.actions import ACTION_NAMES
@@ -73,17 +74,37 @@ def _wanted(given: audit_pb2.AuditFilter) -> RecordFilter:
     if given.namespace:
         check_namespace(given.namespace, "filter.namespace")
     check_text(given.caller, NAME_MAX_BYTES, "filter.caller")
-    _check_action(given.action)
+    check_text(given.action, NAME_MAX_BYTES, "filter.action")
+    actions = _actions(given.action)
     start_ms = timestamp_ms(given.start, "filter.start") if given.HasField("start") else 0
     end_ms = timestamp_ms(given.end, "filter.end") if given.HasField("end") else keys.MAX_MS
     if end_ms < start_ms:
         raise InvalidField("lies before the start", field="filter.end")
     namespace = given.namespace or (DEFAULT_NAME if given.job_name else "")
-    return RecordFilter(given.job_id, namespace, given.job_name, given.caller, given.action, start_ms, end_ms)
+    return RecordFilter(
+        given.job_id,
+        namespace,
+        given.job_name,
+        given.caller,
+        actions,
+        start_ms,
+        end_ms,
+        exclude_creates=given.exclude_creates,
+    )
 
 
-def _check_action(action: str) -> None:
-    kinds = {name.partition(".")[0] for name in ACTION_NAMES}
-    if action and action not in ACTION_NAMES | kinds:
-        related = {name for name in ACTION_NAMES if name.partition(".")[0] == action.partition(".")[0]}
+def _actions(text: str) -> set[str]:
+    """Returns the action that has exactly the words of `text`, or else all that have them. Raises InvalidField."""
+    if not text:
+        return set()
+    wanted = _words(text)
+    found = {name for name in ACTION_NAMES if wanted and wanted <= _words(name)}
+    if not found:
+        related = {name for name in ACTION_NAMES if _words(name.partition(".")[0]) <= wanted}
+        kinds = {name.partition(".")[0] for name in ACTION_NAMES}
         raise InvalidField(f"is unknown; use one of {', '.join(sorted(related or kinds))}", field="filter.action")
+    return {name for name in found if "." in name and _words(name) == wanted} or found
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"[^\s._-]+", text.lower()))

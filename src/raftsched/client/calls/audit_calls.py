@@ -23,6 +23,7 @@ class AuditCalls(ClientPart):
         until: datetime | None = None,
         page_size: int = 0,
         linearizable: bool = False,
+        exclude_creates: bool = False,
     ) -> AsyncIterator[AuditRecord]:
         """Lists the audit records, newest first. Pages are fetched as they are consumed.
 
@@ -33,11 +34,14 @@ class AuditCalls(ClientPart):
             job: A job's id or name. The job may have been deleted.
             namespace: Default: the client's namespace if `job` is a name, and otherwise all namespaces.
             caller: A caller's name. "ann" also matches "ann@host" and "CN=ann,O=Shop".
-            action: An action such as "job.pause", or a resource type such as "job".
+            action: An action such as "job.pause", or some of its words, such as "job" or "pause".
             since: The start of the time range, inclusive.
             until: The end of the time range, exclusive.
+            exclude_creates: Omits the action "job.create", and all changes of named schedules. Needs nodes of 2.0.0.
         """
-        wanted = build(audit_pb2.AuditFilter, namespace=namespace, caller=caller, action=action)
+        wanted = build(
+            audit_pb2.AuditFilter, namespace=namespace, caller=caller, action=action, exclude_creates=exclude_creates
+        )
         if isinstance(job, str):
             assign(wanted, "job_name", job)
             assign(wanted, "namespace", namespace or self.namespace)

@@ -4,15 +4,18 @@ import { read } from "../api/readings.js";
 import { route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
 import { bulkList } from "../panels/bulk-actions.js";
-import { chip, exactFilter, filters, period, since } from "../ui/filters.js";
+import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import { card, columns, empty, heading } from "../ui/layout.js";
 import { loaded, PAGE_SIZE, paged } from "../ui/loaded.js";
 
+const CREATES = { "": "All changes", hidden: "Hide creates and named schedules" };
+
 export function auditPage() {
   const { caller, action, namespace, job, cursor } = route().query;
+  const exclude_creates = !!chosen("creates", CREATES);
   const records = read(
     "GET /api/audit",
-    { caller, action, namespace, job_id: job, start: since(), limit: PAGE_SIZE, cursor },
+    { caller, action, namespace, job_id: job, exclude_creates, start: since(), limit: PAGE_SIZE, cursor },
     { typed: true },
   );
   const bulks = read("GET /api/bulk-actions", { limit: 20 });
@@ -20,8 +23,9 @@ export function auditPage() {
     heading("Audit", { detail: "Every change with its caller, newest first" }),
     filters(
       exactFilter("caller"),
-      exactFilter("action", "Action, such as job.pause"),
+      exactFilter("action", "Action: pause job"),
       exactFilter("namespace"),
+      filter("Creates", "creates", { choices: CREATES }),
       period(),
       chip("job"),
     ),

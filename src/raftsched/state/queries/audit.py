@@ -39,17 +39,20 @@ class RecordFilter:
     namespace: str = ""
     name: str = ""
     caller: str = ""
-    action: str = ""
+    # The actions that match; any when empty.
+    actions: Collection[str] = ()
     start_ms: int = 0
     end_ms: int = keys.MAX_MS
     # Further jobs whose records match as if they were those of `job`.
     other_jobs: Collection[int] = ()
+    exclude_creates: bool = False
 
     def matches(self, record: audit_pb2.AuditRecord) -> bool:
         """Checks the name, action and caller. `list_records` checks the job, the namespace and the time."""
         return (
             (not self.name or (self.name == record.name and record.job_count == 1))
-            and self.action in ("", record.action, record.action.partition(".")[0])
+            and (not self.actions or record.action in self.actions)
+            and not (self.exclude_creates and record.action == "job.create")
             and (not self.caller or self._is_caller(record.caller.name) or self._is_caller(record.caller.stated_name))
         )
 
@@ -67,15 +70,15 @@ class AuditPage:
 
 def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, limit: int) -> AuditPage:
     """Returns up to `limit` matching records with ids under `below`, or fewer if the page's budget is spent."""
-    tables = (view.tables.audit, view.tables.audit_creates)
+    tables = [view.tables.audit] if wanted.exclude_creates else [view.tables.audit, view.tables.audit_creates]
     if wanted.job:
         jobs = {wanted.job, *wanted.other_jobs}
-        scans = [_linked(view, audit_rows.job_subject(job), below) for job in jobs]
+        scans = [_linked(view, audit_rows.job_subject(job), below, tables) for job in jobs]
         scans += [_creation(view, table, job, below) for job in jobs for table in tables]
     else:
         scans = [_in_time(view, table, wanted, below) for table in tables]
     # A row that does not contain these bytes cannot match, and need not be decoded.
-    needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
+    needle = (wanted.name or wanted.caller or _common_start(wanted.actions) or wanted.namespace).encode()
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
     records_back = (item for item, _ in groupby(heapq.merge(*scans, reverse=True)))
@@ -91,6 +94,12 @@ def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, 
         if len(records) == limit or cost >= MAX_COST or size_bytes >= PAGE_MAX_BYTES:
             return AuditPage(records, audit_rows.unpack(key, row) if next(records_back, None) else None)
     return AuditPage(records, None)
+
+
+def _common_start(actions: Collection[str]) -> str:
+    """Returns the only action, or else the only kind of the actions, or else ""."""
+    starts = actions if len(actions) == 1 else {action.partition(".")[0] for action in actions}
+    return min(starts) if len(starts) == 1 else ""
 
 
 def is_shared_with(view: View, record: int, namespace: str) -> bool:
@@ -150,11 +159,14 @@ def jobs_with_name(view: View, namespace: str, name: str) -> set[int]:
     return job_ids
 
 
-def _linked(view: View, subject: bytes, below: int) -> _Rows:
-    """Yields the records with ids under `below` that are linked to a job or a name, newest first."""
+def _linked(view: View, subject: bytes, below: int, tables: Collection[Table] = ()) -> _Rows:
+    """Yields the records with ids under `below` that are linked to a job or a name, newest first.
+
+    They come from `tables`, or else from both tables.
+    """
     links = _backwards(view, view.tables.audit_links, subject + keys.pack_id(below))
     for link, _ in takewhile(lambda item: item[0].startswith(subject), links):
-        for table in (view.tables.audit, view.tables.audit_creates):
+        for table in tables or (view.tables.audit, view.tables.audit_creates):
             yield from view.get_many(table, [link.removeprefix(subject)])
 
 
