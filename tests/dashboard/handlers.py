@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from pathlib import Path
 
 from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Snooze, Worker
 from raftsched.client.messages.failure_reports import Report, ReportedFailure
@@ -85,6 +86,13 @@ def refund(context: Context) -> None:
     context.step("reserve", str)
     if not isinstance(context.wait(signal="amount"), int):
         raise PermanentError("the amount is no number")
+
+
+@app.handler("orders.ship", strict=True)
+def ship(context: Context) -> None:
+    """Fails until the file of the payload's `label` exists."""
+    context.step("reserve", str)
+    context.step("label", Path(context.json()["label"]).read_text)
 
 
 @app.handler("orders.remind", strict=True)

@@ -1,6 +1,7 @@
 """The pages of a flow: its waits and its journal."""
 
 import re
+from pathlib import Path
 
 from playwright.sync_api import expect
 
@@ -66,6 +67,26 @@ def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, na
     visitor.confirm("Replay")
     shop.call("POST", f"jobs/{job}:signal", signal="amount", value=10)
     shop.run_of(job, "SUCCEEDED")
+
+
+def test_a_dead_letter_shows_its_failed_step_after_a_replay(
+    visitor: Visitor, shop: Shop, name: str, tmp_path: Path
+) -> None:
+    label = tmp_path / "label"
+    job = shop.job(name, "orders.ship", payload={"label": str(label)}, max_attempts=1)
+    dead = shop.run_of(job, "DEAD_LETTER")
+    label.write_text("printed")
+    visitor.open(shop.url, f"runs/{dead}")
+    visitor.press("Replay")
+    visitor.confirm("Replay")
+    replay = shop.run_of(job, "SUCCEEDED")
+    step = visitor.card("Steps").get_by_role("listitem").filter(has_text="Step label")
+    visitor.open(shop.url, f"runs/{replay}")
+    visitor.sees("Done", "printed", within=step)
+    visitor.open(shop.url, f"runs/{dead}")
+    visitor.sees("Failed", "A replay has called this step again", within=step)
+    expect(step).not_to_contain_text(re.compile("Done|printed"))
+    visitor.check_accessibility()
 
 
 def test_a_sleep_is_shown_with_its_end_and_offers_no_signal(visitor: Visitor, shop: Shop, name: str) -> None:

@@ -3,16 +3,28 @@
 from typing import NamedTuple
 
 from raftsched.model.errors import ExecutionNotFound
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families, journals
 from raftsched.store.executions.families import Counts
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_PENDING, JournalEntry
+from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_SPAWN,
+    JOURNAL_ENTRY_TYPE_STEP,
+    JOURNAL_ENTRY_TYPE_WAIT,
+    JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_FAILED,
+    JOURNAL_OUTCOME_PENDING,
+    JOURNAL_OUTCOME_RESULT_LOST,
+    JOURNAL_OUTCOME_TIMED_OUT,
+    JournalEntry,
+    StepError,
+)
 from raftsched.v1.execution_pb2 import JournalSummary
 from raftsched.v1.job_pb2 import ChildCounts
 
 _PAGE_BYTES = 1024 * 1024
+_CALLED_AGAIN = "A replay has called this step again, so its own error is no longer kept."
 
 
 class JournalPage(NamedTuple):
@@ -34,7 +46,7 @@ def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with
 
     `with_counts` fills in the current counts of spawns and of PENDING waits.
     """
-    if ExecutionReader(view).get(keys.pack_id(execution)) is None:
+    if (execution_row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
     page, size_bytes = JournalPage([], None, summary_of(view, execution)), 0
     if (journal := journals.of_execution(view, execution)) is None:
@@ -47,6 +59,9 @@ def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with
             break
         if len(page.entries) == limit or size_bytes >= _PAGE_BYTES:
             return page._replace(next_start=entry.position)
+        if journal.is_replayed:
+            died_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
+            _undo_replay(view, execution, entry, died_ms, is_last=entry.position == journal.length - 1)
         if family and entry.type == JOURNAL_ENTRY_TYPE_SPAWN:
             _count(entry, families.spawns(view, family.id, entry.spawn - 1, entry.spawn))
         elif family and entry.through_spawn and entry.outcome == JOURNAL_OUTCOME_PENDING:
@@ -54,6 +69,45 @@ def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with
         page.entries.append(entry)
         size_bytes += entry.ByteSize()
     return page
+
+
+def _undo_replay(view: View, execution: int, entry: JournalEntry, died_ms: int, *, is_last: bool) -> None:
+    """Gives an entry the outcome that it had when the execution became a dead letter.
+
+    A replay that continues shares the dead letter's entries, and overwrites those that had not succeeded. Their times
+    and errors are lost.
+    """
+    is_step, is_repeated = entry.type == JOURNAL_ENTRY_TYPE_STEP, entry.start_time.ToMilliseconds() > died_ms
+    if is_step and is_repeated:
+        outcome = JOURNAL_OUTCOME_FAILED
+        entry.error.CopyFrom(StepError(message=_CALLED_AGAIN))
+    elif is_step and entry.outcome == JOURNAL_OUTCOME_DONE and entry.HasField("error"):
+        outcome = JOURNAL_OUTCOME_RESULT_LOST
+    elif entry.type != JOURNAL_ENTRY_TYPE_WAIT:
+        return
+    # A wait keeps its times if its replayed children have succeeded before the handler has come back to it.
+    elif (is_repeated or (is_last and not entry.failed_spawns)) and _has_reported_failures(view, execution, entry):
+        outcome = JOURNAL_OUTCOME_FAILED
+    elif is_repeated:
+        outcome = JOURNAL_OUTCOME_TIMED_OUT
+    elif entry.end_time.ToMilliseconds() > died_ms:
+        outcome = JOURNAL_OUTCOME_PENDING
+    else:
+        return
+    entry.outcome, entry.handled, entry.signal, entry.value = outcome, False, "", b""
+    entry.ClearField("encoding")
+    entry.ClearField("children")
+    if is_repeated:
+        entry.ClearField("start_time")
+        entry.ClearField("deadline")
+    if is_repeated or outcome == JOURNAL_OUTCOME_PENDING:
+        entry.ClearField("end_time")
+
+
+def _has_reported_failures(view: View, execution: int, wait: JournalEntry) -> bool:
+    family = families.of_execution(view, execution) if wait.through_spawn else None
+    spawns = families.spawns(view, family.id, wait.after_spawn, wait.through_spawn) if family else []
+    return any(spawn.showings and not spawn.cancelled for spawn in spawns)
 
 
 def _count(entry: JournalEntry, spawns: list[families.Spawn]) -> None:

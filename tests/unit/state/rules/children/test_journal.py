@@ -173,6 +173,36 @@ def test_a_lost_result_is_never_computed_again_and_a_replay_goes_on_without_it(n
     assert node.want(KeyClaimed, flow.claim("mail")).result == b"null"
 
 
+@pytest.mark.parametrize("failure", ["step", "lost result", "timeout", "child", "quickly replayed child"])
+def test_a_dead_letter_keeps_its_outcomes_after_a_replay_has_continued(node: Node, failure: str) -> None:
+    flow = Flow(node)
+    flow.step("reserve")
+    if failure == "timeout":
+        flow.check(signal="paid", timeout_ms=0)
+    elif "child" in failure:
+        flow.see_a_child_fail(strict=True)
+    else:
+        flow.step("card", error=DECLINED, result_lost=failure == "lost result")
+    flow.die()
+    dead, before = flow.id, [one.outcome for one in flow.entries()]
+    node.advance(10)
+    flow.replay()
+    if failure == "timeout":
+        flow.signal("paid")
+        flow.check(signal="paid", timeout_ms=100)
+    elif "child" in failure:
+        if failure == "child":
+            flow.check(through_spawn=1, strict=True)
+        flow.run_children(1)
+        flow.check(through_spawn=1, strict=True)
+    else:
+        flow.step("card")
+    assert set(flow.outcomes().split()) == {"DONE"}
+    entries = list_entries(node.machine.view(), dead, limit=100).entries
+    assert [one.outcome for one in entries] == before
+    assert (bool(entries[0].value), entries[-1].value) == (True, b"")
+
+
 def test_each_stage_has_all_attempts_unless_the_run_has_left_its_journal(node: Node) -> None:
     flow = Flow(node)
     for progress in (lambda: flow.step("a"), lambda: flow.spawn(0), flow.check):
