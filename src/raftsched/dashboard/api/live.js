@@ -1,41 +1,35 @@
 // Decides when to refresh the page's data. An open page must put almost no load on the cluster, especially while the
-// cluster is busy. So the loop waits for an event from the change feed while the cluster is quiet, and polls slowly
-// while it is busy.
+// cluster is busy. So while the cluster is quiet, the loop asks only for the Raft index, and fetches the data when that
+// has moved. While the cluster is busy, it polls slowly.
 
 import { redraw } from "../lib/redraw.js";
 import { now } from "../lib/time.js";
+import { asProblem, call } from "./client.js";
 import { status } from "./cluster.js";
 import { refresh } from "./readings.js";
-import { credentials, session } from "./session.js";
+import { may } from "./rights.js";
+import { session } from "./session.js";
 
-const REFRESH_MS = 2000;
+// This leaves half a second for the requests, so that a change appears within two.
+const REFRESH_MS = 1500;
 const BUSY_REFRESH_MS = 5000;
-// The page refreshes after this time even without an event, because workers and nodes connect and disconnect without
-// one.
-const EVENT_TIMEOUT_MS = 8000;
 const BUSY_ENTRIES_PER_S = 20;
 const BUSY_READY = 10_000;
 
 export const live = { frozen: false };
 
-let listening = new AbortController();
 let wake = () => {};
 
 export function toggleFrozen() {
   live.frozen = !live.frozen;
-  interrupt();
-  redraw();
-}
-
-function interrupt() {
-  listening.abort();
   wake();
+  redraw();
 }
 
 const isSuspended = () => document.hidden || live.frozen;
 
 export async function runRefreshLoop() {
-  document.addEventListener("visibilitychange", interrupt);
+  document.addEventListener("visibilitychange", () => wake());
   let isBusy = false;
   /** @type {ReturnType<typeof status> | undefined} */
   let latest;
@@ -44,12 +38,13 @@ export async function runRefreshLoop() {
     const intervalMs = isBusy ? BUSY_REFRESH_MS : REFRESH_MS;
     await new Promise((resolve) => setTimeout(resolve, intervalMs - (now() % intervalMs)));
     const before = latest;
-    if (before?.data && !isBusy && !isSuspended()) await nextEvent(before.data.applied_index);
     while (isSuspended())
       await new Promise((resolve) => {
         wake = () => resolve(undefined);
       });
-    await refresh(isBusy && hasBacklog(before?.data));
+    const index = isBusy || session.needsToken || !may("GetStatus") ? undefined : await appliedIndex();
+    if (isSuspended()) continue;
+    await refresh({ index, isBusy, isDraining: isBusy && hasBacklog(before?.data) });
     latest = session.needsToken ? undefined : { ...status() };
     isBusy = !!before && !!latest && wasBusy(before, latest);
   }
@@ -71,27 +66,14 @@ function wasBusy(before, after) {
 }
 
 /**
- * Waits for the first event after a Raft index, or for the timeout. Uses fetch, because EventSource cannot send a
- * token.
- * @param {number} index
+ * Returns the node's Raft index, which every change raises. Returns undefined if the node does not report it; the
+ * refresh that follows then detects why.
  */
-async function nextEvent(index) {
-  listening = new AbortController();
-  const timer = setTimeout(interrupt, EVENT_TIMEOUT_MS);
+async function appliedIndex() {
   try {
-    const url = `${session.url}/api/events?counts_only=true&after_index=${index}`;
-    const { body } = await fetch(url, { headers: credentials(), cache: "no-store", signal: listening.signal });
-    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
-    for (let text = ""; reader && !/"events":\s*\[\s*{/.test(text); ) {
-      const { done, value } = await reader.read();
-      if (done) return;
-      text += value;
-    }
+    return (await call("GET /api/whoami", {})).index;
   } catch (error) {
-    // The stream was closed or has failed. The refresh that follows detects whether the node is down.
-    if (!(error instanceof TypeError || listening.signal.aborted)) throw error;
-  } finally {
-    clearTimeout(timer);
-    listening.abort();
+    asProblem(error);
+    return undefined;
   }
 }

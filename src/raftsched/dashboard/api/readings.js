@@ -23,7 +23,8 @@ import { isUserKnown, mayCall } from "./rights.js";
 
 /**
  * @typedef {object} Options
- * @property {number} [everyMs] the minimum time between two refreshes
+ * @property {number} [everyMs] the minimum time between two refreshes. A short list ignores it after a change in a
+ *   quiet cluster.
  * @property {boolean} [once] keep the first response for as long as a view reads it
  * @property {number} [pages] the maximum number of pages to fetch in order to fill the request's `limit`
  * @property {boolean} [all] also fetch the pages beyond the `limit`
@@ -35,8 +36,10 @@ import { isUserKnown, mayCall } from "./rights.js";
 /** @typedef {{items?: unknown[], nodes?: unknown[], next_cursor?: string | null}} Page */
 /**
  * A cache entry. `path` is the route that created it, and `used` says that a view has read it since `dropUnused`.
+ * `index` is the Raft index that the node had reported before the latest refresh. `isShortList` says that the response
+ * is a list of few rows, which the node has found within the budget of one page.
  * @typedef {Reading<Page> & {endpoint: Endpoint, request: {limit?: number, cursor?: string}, options: Options,
- *   path: string, used: boolean, pages: number, loading?: AbortController}} Entry
+ *   path: string, used: boolean, pages: number, loading?: AbortController, index?: number, isShortList?: boolean}} Entry
  */
 
 const TYPING_PAUSE_MS = 200;
@@ -47,6 +50,9 @@ const MAX_COUNTED_ROWS = 50;
 const COOLDOWN_PER_PAGE_MS = 2000;
 // A search that fails after more pages than this waits for the user.
 const RETRIED_PAGES = 10;
+const SHORT_LIST_ROWS = 100;
+// A response is refreshed after this time even without a change, because rates and the health of nodes are not in the log.
+const MAX_AGE_MS = 9000;
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -106,14 +112,25 @@ export function dropUnused() {
 
 /**
  * Fetches the responses that are due for a refresh, and then redraws the page once.
- * @param {boolean} isDraining the cluster is draining a backlog, so refresh long lists less often
+ * @param {{index?: number, isBusy: boolean, isDraining: boolean}} cluster Without the node's `index`, anything may have
+ *   changed. While the cluster is draining a backlog, long lists refresh less often.
  */
-export async function refresh(isDraining) {
-  const due = [...entries.values()].filter(({ data, loading, stopped, readMs, pages, options }) => {
+export async function refresh({ index, isBusy, isDraining }) {
+  const due = [...entries.values()].filter((entry) => {
+    const { data, problem, loading, stopped, readMs, pages, options, isShortList } = entry;
+    const mayHaveChanged = index === undefined || index !== entry.index || !!problem;
+    const everyMs = mayHaveChanged && isShortList && !isBusy && !problem ? 0 : (options.everyMs ?? 0);
     const rows = isDraining ? Math.min(data?.items?.length ?? 0, MAX_COUNTED_ROWS) : 0;
-    const cooldownMs = Math.max((pages - 1) * COOLDOWN_PER_PAGE_MS, rows * COOLDOWN_PER_ROW_MS, options.everyMs ?? 0);
+    const cooldownMs = Math.max(
+      (pages - 1) * COOLDOWN_PER_PAGE_MS,
+      rows * COOLDOWN_PER_ROW_MS,
+      everyMs,
+      mayHaveChanged ? 0 : MAX_AGE_MS,
+    );
     return !loading && !stopped && !(options.once && data) && Date.now() - readMs >= cooldownMs;
   });
+  if (!due.length) return;
+  for (const entry of due) entry.index = index;
   // Searches and calls to individual members are not awaited, so that neither can delay the other responses.
   /** @param {Entry} entry */
   const maybeSlow = ({ options, pages }) => !!options.url || pages > 1;
@@ -187,7 +204,10 @@ async function load(entry, { delayMs, minIndex, continues } = {}) {
       data = { ...page, [list]: items };
       pages++;
       isDone = !page.next_cursor || pages >= lastPage || (!all && items.length >= (entry.request.limit ?? 0));
-      if (entry.pending || isDone) Object.assign(entry, { data, pages, problem: undefined, readMs: Date.now() });
+      const isComplete = !page.next_cursor || items.length === entry.request.limit;
+      const isShortList = !!page.items && pages === 1 && isComplete && items.length <= SHORT_LIST_ROWS;
+      if (entry.pending || isDone)
+        Object.assign(entry, { data, pages, isShortList, problem: undefined, readMs: Date.now() });
       if (entry.pending) redraw();
     }
   } catch (error) {

@@ -19,7 +19,7 @@ export function comparison(job, edited) {
     const [before, after] = [old_preview?.ticks ?? [], new_preview?.ticks ?? []];
     return [
       h("p", { role: "status" }, sentence(new_preview?.description ?? "")),
-      job.cron && scheduleMarks(edited, true),
+      job.cron && scheduleMarks(edited),
       h("div.comparison", {}, side("Before", before, after, zone), side("After", after, before, zone)),
       h("p.detail", {}, `Times are in ${zone}.`),
     ];
