@@ -1,4 +1,4 @@
-"""The Alerts page groups its alerts."""
+"""The Alerts page groups its alerts, and shows every setting of a rule."""
 
 from collections.abc import Iterator
 
@@ -30,3 +30,19 @@ def test_alerts_of_one_cause_share_a_line(visitor: Visitor, shop: Shop, rule: st
     line.locator("summary").click()
     expect(line.get_by_role("link")).to_have_count(3)
     visitor.check_accessibility()
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"kind": "REPEATED_FAILURES", "failures": 7}, "Repeated failures, 7 in a row"),
+        ({"kind": "REPEATED_FAILURES"}, "Repeated failures, 3 in a row"),
+        ({"kind": "SKIPPED", "skip_reasons": ["OVERLAP", "PAUSED"]}, "Skipped, because of overlap or paused"),
+    ],
+)
+def test_a_rule_shows_its_settings(visitor: Visitor, shop: Shop, name: str, settings: dict, text: str) -> None:
+    shop.call("PUT", f"alert-rules/{name}", queue=name, **settings)
+    visitor.open(shop.url, "alerts")
+    visitor.sees(text, f"queue {name}", within=visitor.row(name))
+    visitor.check_accessibility()
+    shop.call("DELETE", f"alert-rules/{name}")

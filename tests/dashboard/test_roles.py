@@ -53,10 +53,12 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
         job = shop.job("forecast", namespace="sales", cron_expr=f"0 {quiet_hour()} * * *")
         failing = shop.job("offer", "mail.send", namespace="sales", payload={"bounce": "no such box"}, max_attempts=1)
         dead_letter = shop.run_of(failing, "DEAD_LETTER")
+        shop.job("newsletter", queue="mail", cron_expr=f"0 {quiet_hour()} * * *")
         cluster.workers["worker-1"].kill()
         grants = {
             "root": {"role": "ADMIN"},
             "robot": {"role": "WORKER"},
+            "mailer": {"role": "OPERATOR", "queues": ["mail"]},
             "wallboard": {"role": "VIEWER", "namespace": "sales"},
             "ann@example.com": {"role": "OPERATOR", "namespace": "sales", "kind": "PERSON"},
             "bob@example.com": {"role": "EDITOR", "kind": "PERSON"},
@@ -114,6 +116,19 @@ def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, t
     for page in SHARED_PAGES:
         visitor.open(teams.url, page.lower())
         visitor.sees(page, "needs a role for all namespaces")
+
+
+def test_an_operator_of_one_queue_is_offered_no_action_on_the_others(visitor: Visitor, teams: Teams) -> None:
+    visitor.expected_statuses.add(401)
+    visitor.open(teams.url, "queues")
+    visitor.sign_in(teams.tokens["mailer"])
+    visitor.sees("default", "mail")
+    expect(visitor.main.get_by_role("button", name="Pause")).to_have_accessible_name("Pause mail")
+    visitor.open(teams.url, "queues/default")
+    visitor.sees("Rates")
+    assert_buttons(visitor)
+    visitor.open(teams.url, f"runs/{teams.dead_letter}")
+    assert_buttons(visitor, "Discard")
 
 
 def test_users_behind_a_proxy_get_the_actions_of_their_role(visitor: Visitor, teams: Teams) -> None:

@@ -30,6 +30,15 @@ export const may = (name) =>
 export const mayCall = (endpoint) => endpoint === "GET /api/whoami" || may(CALL_NAMES[endpoint]);
 
 /**
+ * Whether the user may pause this queue or start work on it, if the role allows such calls at all.
+ * @param {string} queue
+ */
+export function mayUseQueue(queue) {
+  const { mode, grant } = currentUser() ?? {};
+  return mode !== "ENFORCE" || !grant || grant.queues.includes("*") || grant.queues.includes(queue);
+}
+
+/**
  * Returns the namespace that the user's role is limited to, or "". For such a user, the cluster's status has no counts.
  */
 export const ownNamespace = () => (may("GetLoad") ? "" : (currentUser()?.grant?.namespace ?? ""));

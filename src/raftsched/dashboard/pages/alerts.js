@@ -17,6 +17,9 @@ import { showToast } from "../ui/toast.js";
 
 const RARELY = { everyMs: 9000 };
 const SHOWN_CHANNEL_ERRORS = 3;
+// The defaults of AlertRule in alert.proto.
+const DEFAULT_FAILURES = 3;
+const DEFAULT_SKIP_REASONS = ["OVERLAP", "CATCH_UP", "START_DEADLINE", "UPSTREAM"];
 
 export function alertsPage() {
   const open = read("GET /api/alerts", { limit: 1000 }, { all: true });
@@ -77,15 +80,24 @@ function rules(all) {
           `notifies ${rule.channels.length ? listed(rule.channels) : "nobody"}`,
         ),
     ],
-    [
-      "Condition",
-      (rule) =>
-        twoLines(
-          [words(rule.kind ?? ""), rule.threshold && `, ${duration(durationMs(rule.threshold))}`],
-          watched(rule),
-        ),
-    ],
+    ["Condition", (rule) => twoLines(condition(rule), watched(rule))],
   ]);
+}
+
+/**
+ * Describes what raises a rule's alert, with the defaults of the settings that the rule leaves out.
+ * @param {Api.AlertRule} rule
+ */
+function condition({ kind, threshold, failures, skip_reasons }) {
+  const reasons = (skip_reasons.length ? skip_reasons : DEFAULT_SKIP_REASONS).map((one) =>
+    words(one ?? "").toLowerCase(),
+  );
+  return [
+    words(kind ?? ""),
+    threshold && `, ${duration(durationMs(threshold))}`,
+    kind === "REPEATED_FAILURES" && `, ${failures || DEFAULT_FAILURES} in a row`,
+    kind === "SKIPPED" && `, because of ${listed(reasons, "or")}`,
+  ];
 }
 
 /**
@@ -104,7 +116,11 @@ function watched({ job_id, job_name, queue, handler, labels }) {
 function channels(all) {
   if (!all.length) return empty("No channels", "Without a webhook or an e-mail address, nobody is notified.");
   return table(all, ({ name }) => name, [
-    ["Channel", ({ name, url, email }) => twoLines(name, url || email)],
+    [
+      "Channel",
+      ({ name, url, email, cluster_alarms }) =>
+        twoLines(name, [url || email, cluster_alarms && ", with the cluster's alarms"]),
+    ],
     ["Delivery", delivery],
   ]);
 }

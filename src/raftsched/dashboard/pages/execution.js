@@ -2,6 +2,7 @@
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
+import { mayUseQueue } from "../api/rights.js";
 import { irreversibleAction } from "../dialogs/final.js";
 import { isReplayable, replay, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
@@ -105,10 +106,13 @@ function actions(run, job) {
   const { execution_id } = run;
   const execution_ids = [execution_id ?? ""];
   const name = `execution ${execution_id}`;
+  const mayStart = mayUseQueue(run.queue);
   if (!hasEnded(run)) {
     return [
-      signalAction(run),
-      isWaiting(run) && action("Retry now", "RetryExecution", () => retryExecution(run), { variant: "primary" }),
+      mayStart && signalAction(run),
+      mayStart &&
+        isWaiting(run) &&
+        action("Retry now", "RetryExecution", () => retryExecution(run), { variant: "primary" }),
       irreversibleAction(
         "Cancel",
         "CancelExecution",
@@ -121,11 +125,13 @@ function actions(run, job) {
   const isUnresolved = isReplayable(run);
   const hasOwnPayload = job && dataOf(run, "payload")?.text !== dataOf(job, "payload")?.text;
   return [
-    isUnresolved && replayAction(run),
-    isUnresolved &&
+    mayStart && isUnresolved && replayAction(run),
+    mayStart &&
+      isUnresolved &&
       run.progress &&
       action("Continue from its progress", "ReplayDeadLetters", () => replay(run, { keep_progress: true })),
     job &&
+      mayUseQueue(job.queue) &&
       job.status !== "CANCELLED" &&
       !job.parent &&
       !job.key &&

@@ -124,7 +124,12 @@ function figures(load, slowest) {
     figure(
       "Dead letters",
       count(cluster.dead_letters),
-      load.rates?.failed_per_s ? `attempts fail at ${rate(load.rates.failed_per_s)}` : "no new failures",
+      // The rate covers only a few seconds, so a rate of 0 does not show that the failures have stopped.
+      load.rates?.failed_per_s
+        ? `attempts fail at ${rate(load.rates.failed_per_s)}`
+        : cluster.dead_letters
+          ? "to replay or discard"
+          : "none to replay",
       href("failures"),
       cluster.dead_letters > 0 && "bad",
     ),

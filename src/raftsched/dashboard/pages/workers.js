@@ -3,8 +3,10 @@
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
+import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { closeCircuitButton } from "../panels/circuits.js";
+import { findsHostJobs } from "../ui/job-search.js";
 import { empty, heading, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { queueLink } from "../ui/names.js";
@@ -37,25 +39,35 @@ function workerStatus({ name, draining, ejected_handlers: ejected, absent_since,
   return [twoLines(badge("EJECTED"), `Gets only probes of ${handlers}`), closeCircuitButton("worker", name)];
 }
 
+/** @param {string} queue */
+function noWorkersOf(queue) {
+  // A filter by queue is refused if no job has ever used that queue.
+  const request = { host_jobs: true, name_contains: `${queue}/` };
+  const jobs = findsHostJobs() ? read("GET /api/jobs", request, { once: true }) : undefined;
+  const isHost = jobs?.data?.items.some((job) => job.queue === queue && job.handler === SHELL_HANDLER);
+  const advice = isHost
+    ? `On the host, run \`systemctl start raftsched-host\`, or \`raftsched worker --shell --queue ${queue}\`.`
+    : `Start one with \`raftsched worker MODULE:APP --queue ${queue}\`.`;
+  return empty("No worker serves this queue", !jobs?.pending && prose(advice));
+}
+
 /** @param {string} [queue] */
 export function workerList(queue) {
-  return paged(
-    read("GET /api/workers", { queue, limit: PAGE_SIZE, cursor: route().query.cursor }),
-    NO_WORKERS,
-    (workers) =>
-      table(workers, ({ session }) => session, [
-        ["Worker", ({ name, session }) => twoLines(name, `Session ${session}`)],
-        ["Queues", ({ queues }) => h("div.row", {}, queues.map(queueLink)), "wide"],
-        [
-          "Handlers",
-          ({ handlers }) =>
-            handlers.length > SHOWN_HANDLERS
-              ? h("details", {}, h("summary", {}, plural(handlers.length, "handler")), handlers.join(", "))
-              : handlers.join(", ") || "Any",
-          "wide",
-        ],
-        ["Status", workerStatus],
-        ["Running", ({ leased }) => count(leased), "number"],
-      ]),
+  const reading = read("GET /api/workers", { queue, limit: PAGE_SIZE, cursor: route().query.cursor });
+  return paged(reading, queue && reading.data?.items.length === 0 ? noWorkersOf(queue) : NO_WORKERS, (workers) =>
+    table(workers, ({ session }) => session, [
+      ["Worker", ({ name, session }) => twoLines(name, `Session ${session}`)],
+      ["Queues", ({ queues }) => h("div.row", {}, queues.map(queueLink)), "wide"],
+      [
+        "Handlers",
+        ({ handlers }) =>
+          handlers.length > SHOWN_HANDLERS
+            ? h("details", {}, h("summary", {}, plural(handlers.length, "handler")), handlers.join(", "))
+            : handlers.join(", ") || "Any",
+        "wide",
+      ],
+      ["Status", workerStatus],
+      ["Running", ({ leased }) => count(leased), "number"],
+    ]),
   );
 }

@@ -59,11 +59,11 @@ export function health() {
   const isNotable = storage?.evicted_until_time || storage?.disks.some(({ full_time }) => full_time);
   return unhealthy
     ? unknown(`Jobs are running normally, but check node ${unhealthy.id}.`)
-    : notice("good", "The cluster is healthy", isNotable ? prose(`${data.summary} ${storage?.summary}`) : data.summary);
+    : notice("good", "The cluster is healthy", prose(isNotable ? `${data.summary} ${storage?.summary}` : data.summary));
 }
 
 /** @param {string} reason */
-const unknown = (reason) => notice("plain", "The cluster's health is not known", reason);
+const unknown = (reason) => notice("plain", "The cluster's health is not known", prose(reason));
 
 /**
  * Lists the problems of nodes, workers and hosts, then the largest causes of failures, and then the failing jobs with

@@ -1,7 +1,7 @@
 // The protection of the cluster: who may call each node's ports, and the next steps. Only admins get this data.
 
 import { h } from "../lib/dom.js";
-import { card, code, notice } from "../ui/layout.js";
+import { card, code, notice, prose } from "../ui/layout.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 
@@ -38,13 +38,17 @@ export function protectionCard({ status: verdict, summary, nodes, gaps }) {
       [summary, badge(verdict)],
       table(nodes, ({ node }) => node, [
         ["Node", ({ node }) => `Node ${node}`],
-        ["Client port", (node) => portCell(node, node.client)],
-        ["Peer port", (node) => portCell(node, node.peer)],
-        ["HTTP port", (node) => portCell(node, node.http)],
+        ["Client port", (node) => portCell(node, node.client), "wide"],
+        ["Peer port", (node) => portCell(node, node.peer), "wide"],
+        ["HTTP port", (node) => portCell(node, node.http), "wide"],
       ]),
     ),
     shown.map((gap) =>
-      notice(gap.warning ? "warn" : "plain", gap.summary, [gap.next_step, h("br", {}), code(gap.command)]),
+      notice(gap.warning ? "warn" : "plain", prose(gap.summary), [
+        prose(gap.next_step),
+        h("br", {}),
+        code(gap.command),
+      ]),
     ),
   ];
 }

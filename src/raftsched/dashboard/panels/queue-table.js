@@ -1,7 +1,7 @@
 // The table of queues with their backlogs, and the button that pauses or resumes a queue.
 
 import { change } from "../api/change.js";
-import { may } from "../api/rights.js";
+import { may, mayUseQueue } from "../api/rights.js";
 import { openPauseDialog } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
 import { count, rate } from "../lib/format.js";
@@ -24,6 +24,7 @@ export function oldestWait({ oldest_ready_age }) {
 
 /** @param {Api.QueueStatus} queue */
 export function queueSwitch({ name, pause }) {
+  if (!mayUseQueue(name)) return undefined;
   if (pause)
     return action("Resume", "ResumeQueue", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
   const effect =

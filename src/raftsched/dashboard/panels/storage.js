@@ -31,6 +31,6 @@ export function storageCard() {
         ["Full", ({ full_time }) => (full_time ? twoLines(relative(full_time), day(full_time)) : NOTHING)],
       ]),
     ),
-    problems.map(({ severe, summary, next_step }) => notice(severe ? "bad" : "warn", summary, prose(next_step))),
+    problems.map(({ severe, summary, next_step }) => notice(severe ? "bad" : "warn", prose(summary), prose(next_step))),
   ];
 }
