@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.cluster.harness import Cluster
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import until
 
@@ -11,12 +12,23 @@ pytestmark = pytest.mark.cluster
 NOWHERE = "127.0.0.1:9"
 
 
-@pytest.fixture
-def with_learner(cli: CommandLine) -> Iterator[CommandLine]:
-    """Adds node 2, which never starts and so remains a learner."""
-    cli.text("cluster", "add", f"2={NOWHERE}")
-    yield cli
-    cli.text("cluster", "remove", "2")
+@pytest.fixture(scope="module")
+def with_learner(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
+    """A node that has added node 2, which never starts and so remains a learner."""
+    with Cluster(tmp_path_factory.mktemp("cluster"), nodes=1).running() as cluster:
+        node = cluster.nodes[1]
+        assert node.terminate() == 0
+        node.command.append("--no-new-cluster")
+        cli = CommandLine(cluster.start().addresses[1])
+        cli.text("cluster", "add", f"2={NOWHERE}")
+        yield cli
+        cli.text("cluster", "remove", "2")
+
+
+def test_a_single_node_says_which_settings_it_needs_to_grow(cli: CommandLine) -> None:
+    code, error = cli.failure("cluster", "add", f"2={NOWHERE}")
+    assert (code, error["reason"]) == (4, "PEERS_MISSING")
+    assert "new_cluster = false" in error["message"]
 
 
 def test_an_added_node_is_a_learner_until_it_starts(with_learner: CommandLine) -> None:
