@@ -207,7 +207,7 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
             ("clock set back at", best.clock_set_back_time),
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
-            ("other records", _record_counts(best.kept)),
+            ("other records", best.kept and _record_counts(best.kept)),
             *protection_facts(best.protection),
             *(("WARNING", warning) for warning in _node_warnings(reports)),
             *(("ALARM", alarm.message) for alarm in _alarms(best, reports)),

@@ -158,16 +158,17 @@ class ClusterStatus:
     shard_owners: tuple[int, ...]
     queues: tuple[QueueStatus, ...]
     workers: tuple[WorkerStatus, ...]
-    jobs: int
-    executions: int
-    dead_letters: int
+    # These counts and `kept` cover all namespaces, so they are None for a caller with a role in only one.
+    jobs: int | None
+    executions: int | None
+    dead_letters: int | None
     # The earliest due time of any waiting job or retry; None if nothing is waiting.
     oldest_due_time: datetime | None
     health: NodeHealth
     cluster_id: str
     time_zone_database: str
     alarms: tuple[Alarm, ...]
-    kept: Kept
+    kept: Kept | None
     # The level of this node's state. The level is the replicated version number that selects the cluster's behaviour
     # and storage formats.
     level: int = 1

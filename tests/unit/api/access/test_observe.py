@@ -95,6 +95,14 @@ async def test_only_an_admin_of_all_namespaces_sees_the_protection(teams: Teams,
     assert (await teams.admin.status()).protection.access_mode == AccessMode.ENFORCE
 
 
+async def test_a_namespaces_token_gets_no_counts_instead_of_zeros(teams: Teams) -> None:
+    whole = await teams.admin.status()
+    assert whole.jobs
+    assert whole.kept
+    own = await (await teams.client(Role.APPLICATION)).status()
+    assert (own.jobs, own.executions, own.dead_letters, own.kept) == (None,) * 4
+
+
 async def test_the_guard_knows_how_long_ago_the_node_was_open(teams: Teams) -> None:
     guard = teams.api.server.guard
     await teams.admin.who_am_i()
