@@ -6,7 +6,7 @@ import signal
 import pytest
 from hypothesis import settings
 
-from tests.grpc_forks import disable_fork_support
+from raftsched.client.transport.fork_support import start_grpc, turn_off_fork_support
 
 pytest_plugins = [
     f"tests.{name}" for name in ("leaks", "parallel", "progress", "selection", "skips", "soak", "time_limits", "times")
@@ -23,7 +23,8 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 @pytest.fixture(scope="session", autouse=True)
 def _grpc_without_fork_support() -> None:
     """This starts gRPC's threads, so it must not happen before a parallel run has forked."""
-    disable_fork_support()
+    turn_off_fork_support()
+    start_grpc()
 
 
 @pytest.fixture(scope="session", autouse=True)

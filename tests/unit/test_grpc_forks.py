@@ -44,7 +44,9 @@ def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
         from raftsched.cli.main import main
         from raftsched.client import Worker
         from {__name__} import threads_in_a_fork
-        Worker.run = lambda _: print(threads_in_a_fork())
+        async def serve(*_):
+            print(threads_in_a_fork())
+        Worker._serve = serve
         main(["worker", "--shell"])
     """
     assert last_line_of(script) == b"1"

@@ -360,6 +360,37 @@ def fork() -> int:
     return os.fork()
 
 
+def check_forks(check: Callable[[Callable[[], int]], None]) -> None:
+    """Lets `check` refuse each later fork by raising, which a fork hook cannot. Its argument is the unchecked fork.
+
+    That covers `os.fork`, and the arguments with which `subprocess` uses fork() instead of vfork(). Only Linux checks.
+    """
+    if sys.platform == "linux":
+        unchecked, start = os.fork, subprocess.Popen.__init__
+
+        @functools.wraps(unchecked)
+        def checked_fork() -> int:
+            check(unchecked)
+            return unchecked()
+
+        @functools.wraps(start)
+        def checked_start(process: "subprocess.Popen[Any]", /, *arguments: Any, **options: Any) -> None:
+            if any(options.get(name) is not None for name in ("preexec_fn", "user", "group", "extra_groups")):
+                check(unchecked)
+            start(process, *arguments, **options)
+
+        os.fork = checked_fork
+        subprocess.Popen.__init__ = checked_start  # type: ignore[method-assign,assignment]
+
+
+def is_forked() -> bool:
+    """Whether this process was forked, and has not run another program since. Only Linux can tell."""
+    with contextlib.suppress(OSError):
+        # PF_FORKNOEXEC, in the field `flags` of proc_pid_stat(5).
+        return bool(int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[6]) & 0x40)
+    return False
+
+
 @functools.cache
 def process_table() -> str | None:
     """Returns the directory of Linux that lists the processes, unless it is missing or shows another PID namespace."""

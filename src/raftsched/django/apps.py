@@ -1,5 +1,7 @@
 """Configures the project's Worker when Django starts, and imports the modules that define tasks."""
 
+import sys
+
 import django
 from django.apps import AppConfig, apps
 from django.core import checks
@@ -7,12 +9,17 @@ from django.utils.module_loading import autodiscover_modules
 
 from raftsched.client.flows import transactions
 from raftsched.client.transport.addresses import chosen_addresses
+from raftsched.client.transport.fork_support import turn_off_fork_support
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
 from raftsched.django.schedules import check_time_zones, derived_application
 from raftsched.django.settings import setting_without, settings
 from raftsched.django.transactions import install
+
+# Django loads a command only after the models and the tasks, which may use gRPC while they are imported.
+if sys.argv[1:2] == ["raftsched_worker"]:
+    turn_off_fork_support()
 
 
 class RaftschedConfig(AppConfig):

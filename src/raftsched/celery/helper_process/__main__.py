@@ -5,7 +5,6 @@ python -m raftsched.celery.helper_process SOCKET WORKER_PID
 
 import asyncio
 import logging
-import os
 import signal
 import socket
 import sys
@@ -89,7 +88,6 @@ def main() -> None:
     # tasks, so only the worker's own end stops the helper.
     for number in (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS):
         signal.signal(number, signal.SIG_IGN)
-    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     descriptor, worker_pid = map(int, sys.argv[1:])
     asyncio.run(serve(socket.socket(fileno=descriptor), worker_pid))
 

@@ -21,6 +21,7 @@ from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_worker import ShellWorker
 from raftsched.client import InvalidField, Worker, enable_tracing
+from raftsched.client.transport.fork_support import turn_off_fork_support
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
@@ -279,6 +280,8 @@ def _load(application: str) -> Worker:
     module_name, attribute = _module_and_attribute(application)
     # Modules in the current directory can be imported, as with `python -m`.
     sys.path.insert(0, os.getcwd())
+    # The module may use gRPC while it is imported.
+    turn_off_fork_support()
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
@@ -303,8 +306,6 @@ def _shell_worker(
 ) -> Worker:
     if user_env_dir and not os.path.isdir(user_env_dir):
         raise Failure(f"--user-env-dir: {user_env_dir} is not a directory", exit_code=USAGE)
-    # Each fork is followed at once by exec, so gRPC's fork support is not needed, and would only log warnings.
-    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     try:
         return ShellWorker(connection.addresses, EnvFiles(env_files, user_env_dir), state_dir or default_directory())
     except BadEnvFile as error:

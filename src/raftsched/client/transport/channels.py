@@ -19,6 +19,7 @@ from raftsched.client.transport import stand_in
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
+from raftsched.client.transport.fork_support import start_grpc
 from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import (
@@ -51,6 +52,7 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext 
     check_host()
     if stand_in.current is not None:
         return stand_in.current.open_channel()
+    start_grpc()
     if credentials is None or isinstance(credentials, Plaintext):
         channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:

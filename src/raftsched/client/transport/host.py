@@ -6,6 +6,7 @@ gRPC library (sockets.py).
 """
 
 import gc
+import logging
 import os
 import sys
 import time
@@ -13,11 +14,13 @@ import weakref
 from typing import TYPE_CHECKING
 
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
-from raftsched.client.transport import greenlets
+from raftsched.client.transport import fork_support, greenlets
 from raftsched.common import system
 
 if TYPE_CHECKING:
     import grpc.aio
+
+logger = logging.getLogger(__name__)
 
 # Each live channel, with the id of the process that opened it. While any exists, gRPC depends on a background thread,
 # which a forked child lacks.
@@ -25,9 +28,11 @@ _channels: weakref.WeakKeyDictionary["grpc.aio.Channel", int] = weakref.WeakKeyD
 # Channels inherited from the parent are kept forever, because finalizing the last one would wait for that thread.
 _inherited: list["grpc.aio.Channel"] = []
 _pid = os.getpid()
-# Whether a fork should wait for gRPC's threads to exit. It is None before the first channel, and False after a wait has
-# timed out because other code keeps the threads alive.
-_awaits_threads: bool | None = None
+# Whether a fork should wait for gRPC's threads to exit. It is False after a wait has timed out because other code keeps
+# the threads alive.
+_awaits_threads = True
+# The process whose gRPC ran for another library at its last fork, without fork support. Its children cannot use gRPC.
+_threads_pid: int | None = None
 
 # The Linux names of the threads of gRPC's C core.
 _GRPC_THREADS = frozenset({b"event_engine", b"lifeguard", b"grpc_global_tim", b"grpc_shutdown"})
@@ -37,17 +42,24 @@ _THREADS_END_S = 2.0
 _POLL_INTERVAL_S = 0.002
 
 
+def _before_fork() -> None:
+    global _threads_pid
+    if _lacks_threads():
+        return
+    if fork_support.has_started:
+        _wait_for_grpc_threads()
+    is_off = fork_support.is_off or os.environ.get(fork_support.VARIABLE) == "0"
+    _threads_pid = os.getpid() if is_off and not _channels and _grpc_has_threads() else None
+
+
 def _wait_for_grpc_threads() -> None:
-    """Runs before a fork, and polls until gRPC's threads have exited if no channel is left.
+    """Polls until gRPC's threads have exited if no channel is left.
 
     gRPC shuts down in background threads after its last channel is gone, and has no API to wait for that. A child that
     is forked meanwhile inherits gRPC's locks and queues without the threads, and hangs or crashes in its first call.
-    gRPC's own fork handlers do not help: they are disabled in a worker and in every program that a worker starts.
+    gRPC's own fork handlers do not help, because they are usually off (fork_support.py).
     """
     global _awaits_threads
-    _notice_fork()
-    if _awaits_threads is None or _inherited:
-        return
     if _channels and all(channel.get_state().name == "SHUTDOWN" for channel in list(_channels)):
         # A closed channel may be kept alive only by a reference cycle through the traceback of a failed call.
         gc.collect()
@@ -55,7 +67,13 @@ def _wait_for_grpc_threads() -> None:
         if _channels or not _grpc_has_threads():
             return
         time.sleep(_POLL_INTERVAL_S)
-    _awaits_threads = not _grpc_has_threads()
+    was_waiting, _awaits_threads = _awaits_threads, not _grpc_has_threads()
+    if fork_support.is_off and was_waiting and not _awaits_threads:
+        logger.warning(
+            "another library has a gRPC channel open, and gRPC's fork support is off, so a gRPC call in the forked"
+            " child would hang: open that channel after the fork, or set the environment variable %s=1",
+            fork_support.VARIABLE,
+        )
 
 
 def _grpc_has_threads() -> bool:
@@ -75,7 +93,14 @@ def _notice_fork() -> None:
         _pid = os.getpid()
 
 
-system.register_at_fork(before=_wait_for_grpc_threads, after_in_child=_notice_fork)
+def _lacks_threads() -> bool:
+    """Whether this process has inherited a running gRPC."""
+    # Check again here, because uWSGI forks in C without running Python's fork hooks.
+    _notice_fork()
+    return bool(_inherited) or _threads_pid not in (None, os.getpid())
+
+
+system.register_at_fork(before=_before_fork, after_in_child=_notice_fork)
 
 
 def check_not_exiting() -> None:
@@ -86,10 +111,11 @@ def check_not_exiting() -> None:
 def check_host() -> None:
     """Raises ForkedWhileOpen or CannotCallHere if a gRPC call would hang here. Also patches gRPC under gevent."""
     check_not_exiting()
-    # Check again here, because uWSGI forks in C without running Python's fork hooks.
-    _notice_fork()
-    if _inherited:
-        raise ForkedWhileOpen
+    if _lacks_threads():
+        raise ForkedWhileOpen(
+            "this process was forked while a client, a worker or another gRPC channel was connected: use `app.client`,"
+            ' start the process with the method "spawn", or close the clients before the fork'
+        )
     if greenlets.under_eventlet():
         raise CannotCallHere("gRPC cannot run on eventlet's threads: use gevent or real threads")
     if greenlets.under_gevent():
@@ -98,7 +124,4 @@ def check_host() -> None:
 
 def note_channel(channel: "grpc.aio.Channel") -> None:
     """Records a new channel, by weak reference, so that a fork can detect it."""
-    global _awaits_threads
     _channels[channel] = os.getpid()
-    if _awaits_threads is None:
-        _awaits_threads = True

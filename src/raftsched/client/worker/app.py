@@ -26,6 +26,7 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
+from raftsched.client.transport.fork_support import protecting_children, turn_off_fork_support
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.types.ensured import Ensured
 from raftsched.client.types.policies import RetryPolicy
@@ -372,9 +373,6 @@ class Worker(TaskApp):
                 self._is_in_run = False
                 await cancel_remaining_tasks(_TASKS_TIMEOUT_S)
 
-        # With fork support, gRPC restarts its threads in every child that a handler forks, and they can crash the
-        # child.
-        os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         use_line_buffering()
         exit_at_sigterm()
         with surviving_sighup(), default_logging():
@@ -410,8 +408,11 @@ class Worker(TaskApp):
             self._handlers.add_process_hook(self._connection_hook())
         self._loop = asyncio.get_running_loop()
         try:
+            # This precedes the start hooks, which may use gRPC.
+            turn_off_fork_support()
             async with self._hooks.running():
-                await self._serve(signals)
+                with protecting_children():
+                    await self._serve(signals)
         finally:
             self._stop, self._stop_now = asyncio.Event(), asyncio.Event()
             self._loop, self._stopping = None, False

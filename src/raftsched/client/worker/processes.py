@@ -21,6 +21,7 @@ from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, Report, ReportedFailure
 from raftsched.client.outcomes import Suspended
+from raftsched.client.transport.fork_support import turn_off_in_new_processes
 from raftsched.client.worker import sentry
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
@@ -315,6 +316,7 @@ class _Child:
                 # Starting multiprocessing's resource tracker unblocks SIGINT and SIGTERM. `process.start` would do that
                 # while they must stay blocked, so the tracker is started first.
                 resource_tracker.ensure_running()
+                turn_off_in_new_processes()
                 with stop_signals_blocked():
                     process.start()
                 # Close the child's end here, so that the child's exit causes EOF on the pipe.

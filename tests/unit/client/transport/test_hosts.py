@@ -111,7 +111,6 @@ async def test_a_fork_after_close_waits_for_grpc_to_shut_down(tmp_path: Path) ->
     """gRPC shuts down in background threads. A child forked before they exit hangs only sometimes, hence the loop."""
     source = """
         import contextlib, gc, os
-        os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
         from raftsched.client import NodeTooOld, SyncClient
 
         def has_grpc_files():

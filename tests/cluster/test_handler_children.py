@@ -1,0 +1,297 @@
+"""A handler's children do not crash, however its worker was started, and other users of gRPC can still fork."""
+
+import json
+import os
+import subprocess
+import sys
+import textwrap
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from signal import SIGKILL
+from typing import Any
+
+import pytest
+
+from raftsched.client import RetryPolicy, SyncClient
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import ROOT, free_ports
+from tests.cluster.senders.children import WAYS
+from tests.cluster.web_servers import get
+from tests.programs import require_program
+from tests.released.releases import output_of
+from tests.unit.nodes import single_node
+from tests.waiting import DEADLINE_S, until
+
+pytestmark = pytest.mark.suite("integrations")
+
+CLIENT = """
+    from raftsched import SyncClient
+    with SyncClient() as client:
+        client.status()
+"""
+IMPORT = """
+    import grpc
+"""
+# As a cloud library would, this opens a channel at once, and connects at the first call.
+LIBRARY = """
+    from grpc import insecure_channel
+    channel = insecure_channel(os.environ["RAFTSCHED_NODES"], [("grpc.enable_http_proxy", 0)])
+
+    def call_library():
+        return len(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=30))
+"""
+HANDLERS = """
+    from raftsched import App
+    from tests.cluster.senders.children import start_children
+
+    app = App(queues=[os.environ["QUEUE"]])
+    in_thread = app.task(name="thread")(start_children)
+
+    @app.task(name="process", process=True)
+    def in_process(ways: list[str]) -> dict[str, int | str]:
+        return start_children(ways)
+"""
+RUN = """
+    if __name__ == "__main__":
+        app.run()
+"""
+SERVE = """
+    import asyncio
+    asyncio.run(app.serve())
+"""
+SCRIPT = [sys.executable, "shop.py"]
+COMMAND = [sys.executable, "-m", "raftsched.cli.main", "worker", "shop:app"]
+CELERY = [sys.executable, "-m", "celery", "--app=shop", "worker", "--concurrency=1"]
+WELL = dict.fromkeys(WAYS, 1)
+CURE = "start this program with the environment variable GRPC_ENABLE_FORK_SUPPORT=0"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with single_node(tmp_path_factory.mktemp("children") / "cluster") as node:
+        yield node
+
+
+class Shop:
+    """A program in its own directory, with its own queue, and with none of gRPC's variables."""
+
+    def __init__(self, node: Cluster, directory: Path) -> None:
+        self._node, self._directory, self._queue = node, directory, uuid.uuid4().hex
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
+        path = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)]))
+        self.environment |= {"RAFTSCHED_NODES": node.addresses[1], "QUEUE": self._queue, "PYTHONPATH": path}
+
+    def write(self, *parts: str, name: str = "shop.py") -> None:
+        (self._directory / name).parent.mkdir(exist_ok=True)
+        (self._directory / name).write_text("import os\n" + "".join(map(textwrap.dedent, parts)))
+
+    @property
+    def log(self) -> str:
+        return (self._directory / "log").read_text()
+
+    @contextmanager
+    def running(self, command: list[str]) -> Iterator["subprocess.Popen[bytes]"]:
+        with (self._directory / "log").open("w") as log:
+            process = subprocess.Popen(
+                command, cwd=self._directory, env=self.environment, stdout=log, stderr=log, start_new_session=True
+            )
+        try:
+            yield process
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, SIGKILL)
+            process.wait()
+            # pytest shows this when the test fails.
+            print(self.log)
+
+    def output(self, command: list[str] = SCRIPT) -> str:
+        with self.running(command) as process:
+            assert process.wait(DEADLINE_S) == 0
+        return self.log
+
+    def outcomes(self, command: list[str], handler: str = "thread") -> dict[str, Any]:
+        with self.running(command), SyncClient([self._node.addresses[1]]) as client:
+            once = RetryPolicy(max_attempts=1)
+            job_id = client.create(handler, payload={"ways": [*WAYS]}, queue=self._queue, retry=once)
+            return json.loads(client.wait_result(job_id, DEADLINE_S))
+
+
+@pytest.fixture
+def shop(node: Cluster, tmp_path: Path) -> Shop:
+    return Shop(node, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("command", "parts"),
+    [
+        pytest.param(SCRIPT, [HANDLERS, RUN], id="run"),
+        pytest.param(SCRIPT, [HANDLERS, SERVE], id="serve"),
+        pytest.param(SCRIPT, [CLIENT, HANDLERS, RUN], id="run after a client"),
+        pytest.param(SCRIPT, [CLIENT, HANDLERS, SERVE], id="serve after a client"),
+        pytest.param(SCRIPT, [IMPORT, HANDLERS, SERVE], id="serve after an import of gRPC"),
+        pytest.param(COMMAND, [CLIENT, HANDLERS], id="command with a client"),
+        pytest.param(COMMAND, [LIBRARY, CLIENT, HANDLERS], id="command with another library"),
+    ],
+)
+def test_the_children_of_a_handler_work(shop: Shop, command: list[str], parts: list[str]) -> None:
+    shop.write(*parts)
+    assert shop.outcomes(command) == {**WELL, "inherited": ""}
+
+
+def test_a_workers_module_can_still_set_grpcs_other_variables(shop: Shop) -> None:
+    shop.write('os.environ["GRPC_TRACE"] = "api"', HANDLERS)
+    assert shop.outcomes(COMMAND) == {**WELL, "inherited": ""}
+    assert "grpc_channel_create" in shop.log
+
+
+def test_the_children_of_a_handler_process_work(shop: Shop) -> None:
+    # Only the handler's process opens the channel, while it imports the main module.
+    shop.write('\nif __name__ != "__main__":' + LIBRARY, HANDLERS, RUN)
+    assert shop.outcomes(SCRIPT, "process") == {**WELL, "inherited": "0"}
+
+
+def test_the_children_of_a_django_task_work(shop: Shop) -> None:
+    task = """
+        from raftsched.django import app
+        from tests.cluster.senders.children import start_children
+
+        app.task(name="thread")(start_children)
+    """
+    settings = """
+        INSTALLED_APPS = ["shop", "raftsched.django"]
+        RAFTSCHED = {"APPLICATION": "shop", "QUEUES": [os.environ["QUEUE"]]}
+    """
+    shop.write(LIBRARY, CLIENT, task, name="shop/tasks.py")
+    shop.write(settings, name="shop/settings.py")
+    command = [sys.executable, "-m", "django", "raftsched_worker", "--settings=shop.settings"]
+    assert shop.outcomes(command) == {**WELL, "inherited": ""}
+
+
+def test_the_children_of_a_handler_in_the_test_kit_work(shop: Shop) -> None:
+    test = """
+        from raftsched.testing import LocalCluster
+
+        with LocalCluster(app) as cluster:
+            sent = in_thread.send(["fork", "executor", "pool", "preexec_fn"])
+            cluster.run_until_idle()
+            print(sent.result())
+    """
+    shop.write(HANDLERS, test)
+    shop.environment["QUEUE"] = "default"
+    assert str({"fork": 1, "executor": 1, "pool": 1, "preexec_fn": 1, "inherited": ""}) in shop.output()
+
+
+@pytest.mark.parametrize("earlier", [[LIBRARY], [LIBRARY, "\ndel channel\n"], [IMPORT, CLIENT]])
+def test_a_worker_refuses_to_fork_if_grpc_was_started_with_fork_support(shop: Shop, earlier: list[str]) -> None:
+    shop.write(*earlier, HANDLERS, SERVE)
+    outcomes = shop.outcomes(SCRIPT)
+    assert outcomes.pop("inherited") == ""
+    assert [way for way, outcome in outcomes.items() if CURE in str(outcome)] == [*WAYS]
+
+
+def test_the_cure_that_the_refusal_names_works(shop: Shop) -> None:
+    shop.write(LIBRARY, HANDLERS, SERVE)
+    shop.environment["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+    assert shop.outcomes(SCRIPT) == {**WELL, "inherited": "0"}
+
+
+def test_the_children_of_a_program_with_an_open_client_work(shop: Shop) -> None:
+    source = """
+        from tests.cluster.senders.children import WAYS, SyncClient, start_children
+
+        client = SyncClient()
+        client.status()
+        print(start_children([*WAYS]))
+    """
+    shop.write(source)
+    assert shop.output() == f"{WELL | {'inherited': ''}}\n"
+
+
+FORK_AND_CALL = """
+    if not os.fork():
+        try:
+            with SyncClient() as client:
+                print("leader", client.status().leader, "library", call_library(), flush=True)
+        except Exception as error:
+            print(type(error).__name__, flush=True)
+        os._exit(0)
+    os.wait()
+"""
+
+
+def test_a_client_leaves_fork_support_to_a_library_that_has_been_imported(shop: Shop) -> None:
+    shop.write(IMPORT, CLIENT, LIBRARY, FORK_AND_CALL)
+    assert "leader 1 library 2" in shop.output()
+
+
+def test_a_fork_names_the_cure_if_a_library_was_imported_only_after_a_client_had_connected(shop: Shop) -> None:
+    # A thread gets the name by which it is recognized only once it runs.
+    wait = """
+        from raftsched.client.transport.host import _grpc_has_threads
+        from tests.waiting import until
+        until(_grpc_has_threads, "gRPC's threads run")
+    """
+    shop.write(CLIENT, LIBRARY, wait, FORK_AND_CALL)
+    assert "GRPC_ENABLE_FORK_SUPPORT=1\nForkedWhileOpen\n" in shop.output()
+    shop.environment["GRPC_ENABLE_FORK_SUPPORT"] = "1"
+    assert "leader 1 library 2" in shop.output()
+
+
+def page_at(port: int) -> tuple[int, bytes] | None:
+    with suppress(ConnectionRefusedError):
+        return get(port)
+    return None
+
+
+@pytest.mark.parametrize("server", ["gunicorn", pytest.param("uwsgi", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("loading", [[CLIENT, LIBRARY], [LIBRARY, CLIENT]], ids=["client first", "library first"])
+def test_a_pre_fork_server_uses_a_client_and_another_library(shop: Shop, server: str, loading: list[str]) -> None:
+    web = """
+        def wsgi(_environment, respond):
+            with SyncClient() as client:
+                page = b"%d %d" % (client.status().leader, call_library())
+            respond("200 OK", [("Content-Length", str(len(page)))])
+            return [page]
+    """
+    shop.write(*loading, web)
+    (port,) = free_ports(1)
+    if server == "uwsgi":
+        require_program("cc")
+        uwsgi = output_of(ROOT / ".ci/uwsgi", sys.executable).strip()
+        command = [uwsgi, f"--virtualenv={sys.prefix}", "--module=shop:wsgi", f"--http-socket=127.0.0.1:{port}", "-M"]
+    else:
+        options = [f"--bind=127.0.0.1:{port}", "--preload", "--no-control-socket"]
+        command = [sys.executable, "-m", "gunicorn", "shop:wsgi", *options]
+    with shop.running(command):
+        assert until(lambda: page_at(port), "the server responds") == (200, b"1 2")
+
+
+@pytest.mark.parametrize(
+    ("loading", "result"),
+    [
+        pytest.param([CLIENT, LIBRARY], "call_library() == 2", id="a library from before the fork"),
+        pytest.param([], "all(WAYS[way]() == 1 for way in ('fork', 'preexec_fn', 'send'))", id="children of a task"),
+    ],
+)
+def test_a_task_of_celerys_prefork_pool_uses_a_client(shop: Shop, loading: list[str], result: str) -> None:
+    source = f"""
+        from celery import Celery
+        from celery.signals import worker_ready
+        from tests.cluster.senders.children import WAYS, SyncClient
+
+        app = Celery(broker="raftsched://" + os.environ["RAFTSCHED_NODES"])
+        app.conf.task_default_queue = os.environ["QUEUE"]
+
+        @app.task
+        def work():
+            with SyncClient() as client:
+                os.write(1, b"outcome %d %d" % (client.status().leader, {result}))
+
+        worker_ready.connect(lambda **_: work.delay(), weak=False)
+    """
+    shop.write(*loading, source)
+    with shop.running(CELERY):
+        until(lambda: "outcome " in shop.log, "the task has run")
+    assert "outcome 1 1" in shop.log
