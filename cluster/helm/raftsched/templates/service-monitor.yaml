@@ -12,6 +12,8 @@ spec:
     # Only the headless Service has this port, so each node is scraped once.
     - port: metrics
       path: /metrics
+      # The Operator labels each target with its Kubernetes namespace, which would hide the namespace of the jobs.
+      honorLabels: true
       interval: {{ .Values.serviceMonitor.interval | default "15s" | quote }}
       authorization:
         credentials: {name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
