@@ -78,6 +78,7 @@ def test_released_values_are_obeyed_and_immutable_fields_stay() -> None:
     old, new = rendered(values, RELEASED_CHART), rendered(values | {"commonLabels": {"team": "shop"}})
     assert all(one["metadata"]["labels"]["team"] == "shop" for one in new.values())
     assert old["Deployment"]["spec"]["template"]["spec"] == new["Deployment"]["spec"]["template"]["spec"]
+    del old["StatefulSet"]["spec"]["minReadySeconds"]
     for kind in ("StatefulSet", "Deployment", "Service", "PodDisruptionBudget"):
         assert old[kind]["spec"] | {"template": None} == new[kind]["spec"] | {"template": None}
 
@@ -187,6 +188,8 @@ def test_every_number_arrives_whole(way: str) -> None:
         for scales in ("true", "false")
     )
     assert re.findall(r".*\de\+\d.*", text) == []
+    # The chart adds a node's pause before its stop.
+    numbers["nodes.terminationGracePeriodSeconds"] += 10
     assert [path for path, number in numbers.items() if not re.search(rf"(?<!K){number}", text)] == []
     objects = json.dumps([*yaml.safe_load_all(text)])
     assert re.findall(r'"(?:K\d+|value|name|\w+Name)": \d+', objects) == []
@@ -202,6 +205,26 @@ def test_keda_owns_the_number_of_workers_down_to_zero() -> None:
     objects = rendered({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 0}}})
     assert "replicas" not in objects["Deployment"]["spec"]
     assert objects["ScaledObject"]["spec"]["minReplicaCount"] == 0
+
+
+@pytest.mark.parametrize(
+    ("secret", "modes", "keys"),
+    [("", None, {}), ("tls", "bearer,tls", {"ca": "ca.crt", "cert": "tls.crt", "key": "tls.key"})],
+)
+def test_keda_trusts_the_ca_before_and_after_2_18(secret: str, modes: str | None, keys: dict[str, str]) -> None:
+    """Up to 2.17, its scaler reads one mode from `authMode`. Later, it needs the mode `tls` and a key pair for a CA."""
+    objects = rendered({"tls": {"secretName": secret}, "workers": {"args": ["a:b"], "autoscaling": SCALING}})
+    trigger = objects["ScaledObject"]["spec"]["triggers"][0]["metadata"]
+    assert (trigger["authMode"], trigger.get("authModes")) == ("bearer", modes)
+    given = objects["TriggerAuthentication"]["spec"]["secretTargetRef"]
+    assert {one["parameter"]: one["key"] for one in given} == {"token": "viewer.token", **keys}
+
+
+@pytest.mark.parametrize(("seconds", "total"), [(45, 55), ("45", 55), (0, 10), (None, 40)])
+def test_a_node_pauses_before_it_stops_and_still_has_its_grace_period(seconds: int | str | None, total: int) -> None:
+    pod = rendered({"nodes": {"terminationGracePeriodSeconds": seconds}})["StatefulSet"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"] == ["sleep", "10"]
+    assert pod["terminationGracePeriodSeconds"] == total
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,8 @@ nodes:
   # Additional volumes, such as a Secret with the mail server's password.
   volumes: []
   volumeMounts: []
-  # Keep this above twice the node setting drain_grace, which is 10s by default.
+  # Keep this above twice the node setting drain_grace, which is 10s by default. The chart adds 10 s, for which a
+  # node keeps serving after its pod is deleted.
   terminationGracePeriodSeconds: 30
   resources:
     requests: {cpu: 500m, memory: 512Mi}

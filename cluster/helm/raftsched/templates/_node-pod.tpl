@@ -34,12 +34,13 @@ RAFTSCHED_HTTP_INSECURE: "true"
 {{- define "raftsched.nodePod" -}}
 {{- $selector := include "raftsched.selector" (list . "node") }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
+{{- $pauseSeconds := 10 }}
 {{- $nodes := .Values.nodes -}}
 metadata: {{- include "raftsched.podMetadata" (list . "node" $nodes) | nindent 2 }}
 spec:
   {{- include "raftsched.pod" (list . "node" $nodes) | nindent 2 }}
   {{- include "raftsched.zoneSpread" (list . "node" $nodes) | indent 2 }}
-  terminationGracePeriodSeconds: {{ include "raftsched.text" $nodes.terminationGracePeriodSeconds }}
+  terminationGracePeriodSeconds: {{ include "raftsched.text" $nodes.terminationGracePeriodSeconds | default 30 | add $pauseSeconds }}
   {{- if $nodes.affinity }}
   affinity: {{ toJson $nodes.affinity }}
   {{- else }}
@@ -84,6 +85,11 @@ spec:
         - {name: grpc, containerPort: 7100}
         - {name: http, containerPort: 8100}
         - {name: peer, containerPort: 17100}
+      # In an update, this gives clients and workers time to reconnect to the previous pod before this one stops. Many
+      # releases of Kubernetes ignore minReadySeconds in a StatefulSet whose pods start in parallel.
+      lifecycle:
+        preStop:
+          exec: {command: [sleep, {{ quote $pauseSeconds }}]}
       # Startup can take long, because a node checks its stored state before it responds.
       startupProbe:
         httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}

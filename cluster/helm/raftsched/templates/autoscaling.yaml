@@ -22,6 +22,9 @@ spec:
     - {parameter: token, name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
     {{- with .Values.tls.secretName }}
     - {parameter: ca, name: {{ quote . }}, key: ca.crt}
+    # From 2.18 on, KEDA uses the CA only in the mode `tls`, which needs a key pair. The nodes never ask KEDA for it.
+    - {parameter: cert, name: {{ quote . }}, key: tls.crt}
+    - {parameter: key, name: {{ quote . }}, key: tls.key}
     {{- end }}
 ---
 apiVersion: keda.sh/v1alpha1
@@ -42,4 +45,8 @@ spec:
         valueLocation: demand
         targetValue: {{ required "workers.autoscaling.target: give the number of handlers that one pod runs at once" $scaling.target | int | quote }}
         authMode: bearer
+        {{- if .Values.tls.secretName }}
+        # KEDA prefers this key from 2.18 on. Earlier releases ignore it, and would refuse two modes in `authMode`.
+        authModes: bearer,tls
+        {{- end }}
 {{- end }}

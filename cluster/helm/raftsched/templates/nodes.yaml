@@ -15,8 +15,6 @@ spec:
   # No node becomes ready without a quorum, so all pods must start at once. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  # Gives clients and workers time to reconnect to a new pod before the next pod is replaced.
-  minReadySeconds: 10
   selector:
     matchLabels: {{- $selector | nindent 6 }}
   template: {{- include "raftsched.nodePod" . | nindent 4 }}
