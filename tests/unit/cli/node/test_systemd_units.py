@@ -20,6 +20,11 @@ def test_sigterm_does_not_reach_the_child_processes_of_handlers() -> None:
     assert service("raftsched-worker@.service").get("KillMode") == "mixed"
 
 
+def test_a_worker_outlives_a_handler_process_that_runs_out_of_memory() -> None:
+    # systemd's default stops the whole service.
+    assert service("raftsched-worker@.service").get("OOMPolicy") == "continue"
+
+
 def test_an_execution_is_followed_through_the_logs_of_nodes_and_workers_alike() -> None:
     # The search command in the manual reads JSON lines, and ignores all others.
     assert "--log-format json" in service("raftsched-worker@.service")["ExecStart"]
