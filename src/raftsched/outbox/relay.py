@@ -486,9 +486,10 @@ class Relay:
 
     def _store_error(self, store: Callable[[str], None], error: str) -> None:
         """Stores the error, in ASCII if the database refuses it: MySQL's utf8mb3, for one, has no emoji."""
+        refusals: tuple[type[Exception], ...] = (UnicodeEncodeError, *self._table.failures)
         try:
             store(error)
-        except (UnicodeEncodeError, *self._table.failures):
+        except refusals:
             if error.isascii():
                 raise
             store(error.encode("ascii", "backslashreplace").decode())
