@@ -7,7 +7,7 @@ import itertools
 import pytest
 import sqlalchemy as sql
 
-from tests.unit.outbox import test_sqlalchemy as on_sqlite
+from tests.unit.outbox import sqlalchemy_cases as cases
 from tests.unit.outbox.contract import DIGEST
 from tests.unit.outbox.server_contract import ServerContract
 
@@ -31,7 +31,7 @@ class OnServer:
 
     def new_database(self):
         url = shared_database(self.server, next(self.numbers))
-        on_sqlite.metadata.drop_all(sql.create_engine(url, poolclass=sql.NullPool))
+        cases.metadata.drop_all(sql.create_engine(url, poolclass=sql.NullPool))
         return url
 
 
@@ -39,7 +39,7 @@ class RelayOnServer(OnServer, ServerContract):
     @contextlib.contextmanager
     def open_transaction(self, *specs):
         with sql.create_engine(self.engine.url, poolclass=sql.NullPool).begin() as connection:
-            on_sqlite.outbox.add(connection, *specs)
+            cases.outbox.add(connection, *specs)
             yield
 
     @contextlib.contextmanager
@@ -62,32 +62,32 @@ class RelayOnServer(OnServer, ServerContract):
             return result.all() if result.returns_rows else []
 
     def test_the_changes_of_a_schedule_arrive_in_the_order_in_which_they_locked_a_row(self):
-        lock = sql.select(on_sqlite.Order).with_for_update()
+        lock = sql.select(cases.Order).with_for_update()
         with self.engine.begin() as connection:
-            connection.execute(sql.insert(on_sqlite.Order))
+            connection.execute(sql.insert(cases.Order))
         with self.engine.connect() as last, self.engine.connect() as first:
             # The transaction that commits last has begun first, and has written to the outbox first.
-            on_sqlite.outbox.add(last, self.digest(0, "bob"))
+            cases.outbox.add(last, self.digest(0, "bob"))
             for user, connection in enumerate((first, last)):
                 connection.execute(lock)
-                on_sqlite.outbox.add(connection, self.digest(), self.digest(user))
+                cases.outbox.add(connection, self.digest(), self.digest(user))
                 connection.commit()
                 self.relay()._claim()
         self.change(self.digest(2, "bob"), DIGEST.prepare_resume("ada"))
         assert (self.relay().hand_over(), self.schedules()) == (7, {"digest@ada": 1, "digest@bob": 2})
 
 
-class TestRelayOnPostgres(RelayOnServer, on_sqlite.TestRelay):
+class TestRelayOnPostgres(RelayOnServer, cases.RelayCases):
     vendor = "postgresql"
 
 
-class TestRelayOnMySql(RelayOnServer, on_sqlite.TestRelay):
+class TestRelayOnMySql(RelayOnServer, cases.RelayCases):
     vendor = "mysql"
 
 
-class TestSessionsOnPostgres(OnServer, on_sqlite.TestSessions, on_sqlite.TestFateOfTheTransaction):
+class TestSessionsOnPostgres(OnServer, cases.SessionCases, cases.TransactionCases):
     vendor = "postgresql"
 
 
-class TestSessionsOnMySql(OnServer, on_sqlite.TestSessions, on_sqlite.TestFateOfTheTransaction):
+class TestSessionsOnMySql(OnServer, cases.SessionCases, cases.TransactionCases):
     vendor = "mysql"
