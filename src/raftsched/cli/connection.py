@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-import grpc
 
 from raftsched.cli.connection_options import connection_options
 from raftsched.cli.parsing import input_warnings, scope
@@ -24,6 +23,7 @@ from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import failover, token
 from raftsched.client.transport.addresses import DEFAULT_NODES
+from raftsched.client.transport.grpc_library import grpc
 from raftsched.client.transport.tls import TlsFiles
 
 DEFAULT_TIMEOUT_MS = 10_000

@@ -9,8 +9,6 @@ import contextvars
 from functools import partial
 from typing import Any
 
-import grpc
-import grpc.aio
 from google.protobuf.message import Message
 from google.rpc import code_pb2
 
@@ -20,6 +18,7 @@ from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.fork_support import start_grpc
+from raftsched.client.transport.grpc_library import grpc
 from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import (

@@ -1,7 +1,7 @@
 """Decides whether gRPC runs with its *fork support*, which restarts its threads in every forked child.
 
-gRPC's core reads GRPC_ENABLE_FORK_SUPPORT once, when the process first uses it, and the default is on. Neither value
-suits every process:
+gRPC's core reads GRPC_ENABLE_FORK_SUPPORT once: at the first use in grpcio 1.86, and at the import in several earlier
+releases. The default is on, and neither value suits every process:
 
 * With fork support, those threads crash a child that inherits an unfinished call of `grpc.aio`, which a worker always
   has. They also abort a child that closes its descriptors before an exec.
@@ -35,6 +35,8 @@ _CHILDREN_CRASH = (
 
 # Whether raftsched has set the variable, which `start_grpc` then removes.
 _has_set_variable = False
+# Whether raftsched was the first to import gRPC, and the variable was 0 then.
+_was_zero_at_import = False
 # Whether `start_grpc` has run in this process, or in one that it was forked from.
 has_started = False
 # Whether fork support is known to be off. It is False if other code may have started gRPC first.
@@ -53,18 +55,35 @@ def turn_off_fork_support() -> None:
         _has_set_variable = True
 
 
+@contextlib.contextmanager
+def importing_grpc() -> Iterator[None]:
+    """Surrounds the import of gRPC. If that reads no settings, `start_grpc` decides again, with more knowledge."""
+    global _was_zero_at_import
+    is_first = "grpc" not in sys.modules
+    sets_variable = is_first and VARIABLE not in os.environ and not _will_fork()
+    if sets_variable:
+        os.environ[VARIABLE] = "0"
+    _was_zero_at_import |= is_first and os.environ.get(VARIABLE) == "0"
+    try:
+        yield
+    finally:
+        if sets_variable:
+            os.environ.pop(VARIABLE, None)
+
+
 def start_grpc() -> None:
     """Makes gRPC read its settings. Call it before any other use of gRPC; only the first call has an effect."""
     global has_started, is_off
     if has_started or stand_in.current is not None:
         return
-    import grpc
+    with importing_grpc():
+        import grpc
 
     is_shared = _other_code_uses(grpc)
-    if _release_crashes() and not is_shared and not _will_fork():
+    if not is_shared and not _will_fork():
         turn_off_fork_support()
     is_zero = os.environ.get(VARIABLE) == "0"
-    is_off = is_zero and not is_shared
+    is_off = is_zero and _was_zero_at_import and not is_shared
     if is_zero and _has_set_variable:
         # A channel connects only for a call. Lighter objects do not start the core in every release.
         grpc.insecure_channel("unix:unused").close()

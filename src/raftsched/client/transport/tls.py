@@ -2,8 +2,7 @@
 
 from typing import Any
 
-import grpc
-
+from raftsched.client.transport.grpc_library import grpc
 from raftsched.client.transport.pem_files import PemFiles, Plaintext, files_from_environment
 
 
