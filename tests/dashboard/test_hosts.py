@@ -63,6 +63,7 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
         shop.call("POST", f"jobs/{job}:delete")
 
 
+@pytest.mark.parametrize("screen", ["phone", "desktop"])
 def test_a_failed_line_is_a_problem_while_its_next_run_is_in_progress(
     visitor: Visitor, shop: Shop, name: str, tmp_path: Path
 ) -> None:
@@ -89,6 +90,9 @@ def test_a_failed_line_is_a_problem_while_its_next_run_is_in_progress(
         visitor.sees("1 problem in 1 job", line["detail"], "a run is in progress", command)
         expect(visitor.main.get_by_role("link", name="Failed")).to_have_attribute("href", f"#/runs/{failed}")
         visitor.check_accessibility()
+        visitor.open(shop.url, f"jobs?queue={name}")
+        expect(visitor.row(name).locator(".badge")).to_have_text("Dead letter")
+        visitor.open(shop.url, f"hosts?host={name}")
         release.touch()
         visitor.sees("No problems in 1 job")
     finally:

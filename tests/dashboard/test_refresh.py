@@ -39,6 +39,20 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         yield shop
 
 
+@pytest.fixture(scope="module")
+def working_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """A cluster that is never idle: its worker runs a job every second."""
+    with empty_shop(tmp_path_factory.mktemp("working") / "cluster") as shop:
+        shop.start_worker("worker-1")
+        shop.run_of(shop.job("heartbeat", interval={"every": "1s"}), "SUCCEEDED")
+        yield shop
+
+
+@pytest.fixture(params=["shop", "working_shop"])
+def any_shop(request: pytest.FixtureRequest) -> Shop:
+    return request.getfixturevalue(request.param)
+
+
 def open_with_stopped_clock(visitor: Visitor, shop: Shop, view: str) -> None:
     visitor.page.clock.install()
     visitor.page.add_init_script(_WATCH_REQUESTS)
@@ -66,15 +80,16 @@ CHANGES: dict[str, Callable[[Shop, str], object]] = {
 
 
 @pytest.mark.parametrize("view", CHANGES)
-def test_a_change_appears_within_two_seconds(visitor: Visitor, shop: Shop, view: str) -> None:
-    open_with_stopped_clock(visitor, shop, view)
+def test_a_change_appears_within_two_seconds(visitor: Visitor, any_shop: Shop, view: str) -> None:
+    open_with_stopped_clock(visitor, any_shop, view)
     for name in (f"first-of-{view}", f"second-of-{view}"):
-        CHANGES[view](shop, name)
+        CHANGES[view](any_shop, name)
         let_pass(visitor, PROMISED_MS)
         assert name in visitor.main.inner_text()
 
 
-def test_the_result_of_a_bulk_cancel_appears_within_two_seconds(visitor: Visitor, shop: Shop) -> None:
+def test_the_result_of_a_bulk_cancel_appears_within_two_seconds(visitor: Visitor, any_shop: Shop) -> None:
+    shop = any_shop
     for number in range(5):
         shop.job(f"doomed-{number}", "doomed", run_at=from_now(days=9))
     open_with_stopped_clock(visitor, shop, "jobs?handler=doomed")
@@ -91,6 +106,46 @@ def test_a_page_asks_only_for_the_index_until_something_changes(visitor: Visitor
     asked = [path for path in visitor.page.evaluate("asked") if path != "/api/whoami"]
     assert asked.count("/api/health") <= 1
     assert asked.count("/api/load") <= 1
+
+
+def test_a_change_does_not_repeat_a_costly_read(visitor: Visitor, shop: Shop) -> None:
+    open_with_stopped_clock(visitor, shop, "calendars")
+    assert "/api/clock-changes" in visitor.page.evaluate("asked.splice(0)")
+    CHANGES["calendars"](shop, "cheap")
+    let_pass(visitor, PROMISED_MS)
+    assert "cheap" in visitor.main.inner_text()
+    assert "/api/clock-changes" not in visitor.page.evaluate("asked")
+
+
+@pytest.mark.parametrize(
+    "view", ["hosts", "changes", "jobs", "runs", "failures", "tasks", "queues", "workflows", "calendars"]
+)
+def test_a_filter_sends_no_request_for_each_keystroke(visitor: Visitor, shop: Shop, view: str) -> None:
+    visitor.expected_statuses |= {400, 404}
+    open_with_stopped_clock(visitor, shop, view)
+    fields = visitor.main.locator("input").all()
+    assert fields
+    for field in fields:
+        visitor.page.evaluate("asked.length = 0")
+        field.press_sequentially("abc")
+        # The first character in a search box also asks whether it is the id of a Celery task.
+        assert len(asked := visitor.page.evaluate("asked")) <= 1, asked
+        field.clear()
+
+
+def test_a_failed_workflow_stays_failed_while_its_next_run_waits(visitor: Visitor, working_shop: Shop) -> None:
+    shop = working_shop
+    shop.workflow("export", {"only": []}, failing="only")
+    shop.call("POST", "workflows/export:trigger")
+    until(lambda: [run for run in shop.get("workflows/export/runs")["items"] if run["end_time"]], "the run has failed")
+    shop.call("POST", "queues/default:pause")
+    try:
+        shop.call("POST", "workflows/export:trigger")
+        until(lambda: not shop.get("workflows/export/runs")["items"][0]["end_time"], "the next run has begun")
+        visitor.open(shop.url, "workflows")
+        visitor.sees("1 failed", within=visitor.row("export"))
+    finally:
+        shop.call("POST", "queues/default:resume")
 
 
 def test_the_notes_on_coming_ticks_follow_the_calendar(visitor: Visitor, shop: Shop) -> None:

@@ -2,6 +2,7 @@
 A test fails if the API rejects a request unexpectedly.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -54,6 +55,8 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
         failing = shop.job("offer", "mail.send", namespace="sales", payload={"bounce": "no such box"}, max_attempts=1)
         dead_letter = shop.run_of(failing, "DEAD_LETTER")
         shop.job("newsletter", queue="mail", cron_expr=f"0 {quiet_hour()} * * *")
+        shop.dead_letter("reminder", "mailbox is full")
+        shop.call("POST", f"jobs/{shop.job('archive', cron_expr=f'0 {quiet_hour()} * * *')}:pause")
         cluster.workers["worker-1"].kill()
         grants = {
             "root": {"role": "ADMIN"},
@@ -129,6 +132,24 @@ def test_an_operator_of_one_queue_is_offered_no_action_on_the_others(visitor: Vi
     assert_buttons(visitor)
     visitor.open(teams.url, f"runs/{teams.dead_letter}")
     assert_buttons(visitor, "Discard")
+    for job, buttons in {
+        "payroll": ["Pause", "Cancel"],
+        "archive": ["Cancel"],
+        "offer?namespace=sales": [],
+        "newsletter": ["Run now", "Pause", "Cancel"],
+    }.items():
+        visitor.open(teams.url, f"jobs/{job}")
+        visitor.sees(job.partition("?")[0], within=visitor.heading)
+        expect(visitor.page.locator(".loading")).to_have_count(0)
+        assert_buttons(visitor, *buttons)
+    replay = visitor.main.get_by_role("button", name="Replay")
+    visitor.open(teams.url, "failures")
+    visitor.sees("no such box", "mailbox is full")
+    expect(replay).to_have_count(2)
+    for queue, error, replays in (("default", "no such box", 0), ("mail", "mailbox is full", 2)):
+        visitor.open(teams.url, f"failures?queue={queue}")
+        expect(visitor.main.get_by_role("article")).to_have_text([re.compile(error)])
+        expect(replay).to_have_count(replays)
 
 
 def test_users_behind_a_proxy_get_the_actions_of_their_role(visitor: Visitor, teams: Teams) -> None:

@@ -161,6 +161,26 @@ def test_two_users_edit_and_pause_one_job(visitor: Visitor, colleague: Visitor, 
     assert shop.get(f"jobs/{job}")["pause_note"] == "theirs"
 
 
+@pytest.mark.parametrize("kind", ["queues", "workflows"])
+def test_a_pause_keeps_a_colleagues_reason(
+    visitor: Visitor, colleague: Visitor, shop: Shop, name: str, kind: str
+) -> None:
+    name = f"{name}-{kind}"
+    if kind == "queues":
+        shop.job(name, queue=name, run_at=from_now(days=9))
+    else:
+        shop.workflow(name, {"first": [], "second": ["first"]})
+    for user, reason in ((visitor, "mine"), (colleague, "theirs")):
+        user.open(shop.url, f"{kind}/{name}")
+        user.press("Pause" if kind == "workflows" else f"Pause {name}")
+        user.fill("Reason", reason)
+    colleague.confirm("Pause")
+    save_in_vain(visitor, "Reasontheirs", verb="Pause")
+    colleague.page.reload()
+    colleague.sees("theirs")
+    shop.call("POST", f"{kind}/{name}:resume")
+
+
 def test_an_error_names_the_label_until_it_is_corrected(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, cron_expr=f"0 {quiet_hour()} * * *")
     visitor.expected_statuses.add(400)

@@ -23,8 +23,8 @@ import { isUserKnown, mayCall } from "./rights.js";
 
 /**
  * @typedef {object} Options
- * @property {number} [everyMs] the minimum time between two refreshes. A short list ignores it after a change in a
- *   quiet cluster.
+ * @property {number} [everyMs] the minimum time between two refreshes. Unless the cluster is busy, a short list ignores
+ *   a time of up to MAX_AGE_MS after a change.
  * @property {boolean} [once] keep the first response for as long as a view reads it
  * @property {number} [pages] the maximum number of pages to fetch in order to fill the request's `limit`
  * @property {boolean} [all] also fetch the pages beyond the `limit`
@@ -119,12 +119,13 @@ export async function refresh({ index, isBusy, isDraining }) {
   const due = [...entries.values()].filter((entry) => {
     const { data, problem, loading, stopped, readMs, pages, options, isShortList } = entry;
     const mayHaveChanged = index === undefined || index !== entry.index || !!problem;
-    const everyMs = mayHaveChanged && isShortList && !isBusy && !problem ? 0 : (options.everyMs ?? 0);
+    const { everyMs = 0 } = options;
+    const isCheap = isShortList && everyMs <= MAX_AGE_MS && !isBusy && !problem;
     const rows = isDraining ? Math.min(data?.items?.length ?? 0, MAX_COUNTED_ROWS) : 0;
     const cooldownMs = Math.max(
       (pages - 1) * COOLDOWN_PER_PAGE_MS,
       rows * COOLDOWN_PER_ROW_MS,
-      everyMs,
+      mayHaveChanged && isCheap ? 0 : everyMs,
       mayHaveChanged ? 0 : MAX_AGE_MS,
     );
     return !loading && !stopped && !(options.once && data) && Date.now() - readMs >= cooldownMs;

@@ -10,14 +10,14 @@ export const noteField = (form) =>
 
 /**
  * @param {string} name @param {string} effect @param {(note: string) => Promise<unknown>} pause
- * @param {() => Promise<string>} [latestNote] reads the reason of somebody else's pause, which this one would replace
+ * @param {() => Promise<string>} latestNote reads the reason of somebody else's pause, which this one would replace
  */
 export const openPauseDialog = (name, effect, pause, latestNote) =>
   openEditor({
     title: `Pause ${name}`,
     noun: "reason for the pause",
     verb: "Pause",
-    load: async () => [{ note: (await latestNote?.()) ?? "" }],
+    load: async () => [{ note: await latestNote() }],
     find: ([stored]) => stored,
     formOf: (stored) => ({ note: stored?.note ?? "" }),
     labels: { note: "Reason" },

@@ -24,8 +24,8 @@ export function auditPage() {
     filters(
       exactFilter("caller"),
       exactFilter("action", "Action: pause job"),
-      exactFilter("namespace"),
       filter("Creates", "creates", { choices: CREATES }),
+      exactFilter("namespace"),
       period(),
       chip("job"),
     ),

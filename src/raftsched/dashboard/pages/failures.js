@@ -7,7 +7,14 @@ import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { hrefWith, route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { errorClass, failedWorkers, groupActions, stillCounting, taskName } from "../panels/failure-causes.js";
+import {
+  errorClass,
+  failedWorkers,
+  groupActions,
+  mayReplay,
+  stillCounting,
+  taskName,
+} from "../panels/failure-causes.js";
 import { chip, exactFilter, filter, filters, period, since } from "../ui/filters.js";
 import {
   argumentsLine,
@@ -31,12 +38,13 @@ const SHOWN_GROUPS = 100;
 const JOB = "job";
 
 export function failuresPage() {
-  const { q, namespace, handler, cause } = route().query;
+  const { q, namespace, handler, queue, cause } = route().query;
   const executions = {
     ...searchFields(JOB),
     error_contains: q,
     namespace,
     handler,
+    queue,
     failure_group: cause,
     since: since(isSearching(JOB)),
   };
@@ -52,7 +60,7 @@ export function failuresPage() {
     heading("Failures", {
       detail: "Dead letters have failed permanently, and stay until they are replayed or discarded",
       actions: groups.some(({ dead_letters }) => dead_letters) && [
-        bulkAction("Replay all", "REPLAY_DEAD_LETTERS", listed),
+        groups.some(mayReplay) && bulkAction("Replay all", "REPLAY_DEAD_LETTERS", listed),
         bulkAction("Discard all", "DISCARD_DEAD_LETTERS", listed),
       ],
     }),
@@ -61,6 +69,7 @@ export function failuresPage() {
       filter("Error contains", "q"),
       period(),
       exactFilter("handler"),
+      exactFilter("queue"),
       exactFilter("namespace"),
       chip("cause"),
     ),

@@ -49,16 +49,18 @@ export function hostsPage() {
       recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS,
       limit: API_PAGE_SIZE,
     },
-    { ...WHOLE_LIST, pages, waits: !isLevelKnown() },
+    { ...WHOLE_LIST, typed: true, pages, waits: !isLevelKnown() },
   );
+  // Until the first page has arrived, the jobs are those of the previous filter.
+  const isCurrent = !!jobs.pages;
   const matching = jobs.data?.items.filter(
-    (job) => listsJobs || job.labels[HOST_LABEL] || job.handler === SHELL_HANDLER,
+    (job) => (listsJobs && isCurrent) || job.labels[HOST_LABEL] || job.handler === SHELL_HANDLER,
   );
   const { hostOf, isBlind } = readHosts(matching ?? []);
   const alerts = read("GET /api/alerts", { limit: API_PAGE_SIZE }, WHOLE_LIST).data?.items ?? [];
   const warnings = new Map(alerts.filter(({ kind }) => kind === "STANDARD_ERROR").map((one) => [one.job_id, one]));
   const rows = hostStatuses(matching ?? [], hostOf).map((one) => ({ ...one, warning: warnings.get(one.job.job_id) }));
-  const hostProblem = host && rows.map(problemOf).find(Boolean);
+  const hostProblem = host && isCurrent && rows.map(problemOf).find(Boolean);
   const subject = name ? `${name} on each host` : host ? `each job of ${host}` : "each job";
   return [
     heading("Hosts", {

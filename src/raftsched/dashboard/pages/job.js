@@ -2,6 +2,7 @@
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
+import { mayUseQueue } from "../api/rights.js";
 import { latestJob, openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
 import { openPauseDialog } from "../dialogs/pause.js";
@@ -97,11 +98,13 @@ function actions(job) {
   const dead = last?.data && isReplayable(last.data) ? last.data : undefined;
   const isInFlow = !!last && [last.data, ...unfinished].some((run) => run?.journal?.entries && !hasEnded(run));
   const mayRepeatSteps = !!dead || isInFlow || (!!last && !last.data && !last.problem);
+  const mayStart = mayUseQueue(job.queue);
   return [
-    dead && status !== "CANCELLED" && replayAction(dead),
-    retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
-    unfinished.length === 1 && signalAction(unfinished[0]),
-    status !== "CANCELLED" &&
+    dead && mayUseQueue(dead.queue) && status !== "CANCELLED" && replayAction(dead),
+    mayStart && retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
+    unfinished.length === 1 && mayUseQueue(unfinished[0].queue) && signalAction(unfinished[0]),
+    mayStart &&
+      status !== "CANCELLED" &&
       !mayRepeatSteps &&
       !job.parent &&
       !job.key &&
@@ -109,9 +112,9 @@ function actions(job) {
         variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary",
       }),
     status === "PAUSED" || isPaused
-      ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
+      ? mayStart && action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
       : (isOpen || hasPendingRuns) && action("Pause", "PauseJob", pause),
-    isOpen && action("Edit", "UpdateJob", () => openEditDialog(job)),
+    mayStart && isOpen && action("Edit", "UpdateJob", () => openEditDialog(job)),
     (isOpen || status === "ACTIVE" || hasPendingRuns || (isCompleted && unfinished.length > 0)) &&
       endJob("Cancel", job, withDescendants(job, "The job never runs again, and its history stays."), () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),

@@ -123,6 +123,22 @@ export function jobsPage() {
  */
 const hasPlainStatus = ({ status }) => ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEAD_LETTER"].includes(status ?? "");
 
+/**
+ * Returns the run that stands for a job. A failure stays in view until a run succeeds.
+ * @param {Api.Job} job
+ */
+function shownRun({ unsuccessful_run: run, last_run }) {
+  if (!run) return last_run;
+  // An unsuccessful run that has not ended is retrying, also while its next attempt is in progress.
+  return hasEnded({ status: run.outcome }) ? run : { ...run, outcome: /** @type {const} */ ("FAILED") };
+}
+
+/** @param {Api.Job} job */
+function briefStatus(job) {
+  const run = shownRun(job);
+  return badge(run && hasPlainStatus(job) ? runStatus(run) : job.status);
+}
+
 /** @param {Api.Job[]} jobs */
 function jobTable(jobs) {
   if (isPhone())
@@ -131,14 +147,14 @@ function jobTable(jobs) {
       ({ job_id }) => job_id,
       (job) => ({
         name: link(jobName(job), `jobs/${job.job_id}`),
-        status: badge(job.last_run && hasPlainStatus(job) ? runStatus(job.last_run) : job.status),
+        status: briefStatus(job),
         more: argumentsLine(job),
         detail: [
           hostsLink(job) && [hostsLink(job), " · "],
           job.namespace !== "default" && `${job.namespace} · `,
           scheduleName(job),
         ],
-        time: job.next_run_at ? ago(job.next_run_at) : job.last_run && runTime(job.last_run),
+        time: job.next_run_at ? ago(job.next_run_at) : runTime(shownRun(job)),
       }),
     );
   return table(jobs, ({ job_id }) => job_id, [
@@ -157,20 +173,20 @@ function jobTable(jobs) {
     ],
     ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],
     ["Recent", ({ recent_runs }) => smallRibbon(recent_runs)],
-    ["Last run", ({ last_run }) => (last_run ? lastRun(last_run) : NOTHING)],
+    ["Last run", (job) => lastRun(shownRun(job))],
     ["Next run", (job) => (hasPlainStatus(job) ? ago(job.next_run_at) : badge(job.status))],
   ]);
 }
 
 /**
  * Shows when a run has ended, or else when it was due. In a retry or a wait, `end_time` is only the end of an attempt.
- * @param {Api.Run} run
+ * @param {Api.Run | null} run
  */
-const runTime = ({ outcome, end_time, scheduled_for }) =>
-  ago((hasEnded({ status: outcome }) && end_time) || scheduled_for);
+const runTime = (run) => run && ago((hasEnded({ status: run.outcome }) && run.end_time) || run.scheduled_for);
 
-/** @param {Api.Run} run */
+/** @param {Api.Run | null} run */
 function lastRun(run) {
+  if (!run) return NOTHING;
   const { execution_id, error } = run;
   return h(
     "a.caption",

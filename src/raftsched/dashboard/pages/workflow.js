@@ -1,6 +1,7 @@
 // The page of one workflow: its dependency graph with each step's status, for the newest run or a selected tick.
 
 import { change } from "../api/change.js";
+import { call } from "../api/client.js";
 import { read } from "../api/readings.js";
 import { graph } from "../charts/graph.js";
 import { ribbon } from "../charts/ribbon.js";
@@ -141,8 +142,18 @@ function actions(workflow, nodes) {
     : "";
   const effect = `Every step and its unfinished executions are cancelled.${replaced}`;
   const pause = () =>
-    openPauseDialog(name, "No further step fires. Executions in progress continue.", (note) =>
-      change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
+    openPauseDialog(
+      name,
+      "No further step fires. Executions in progress continue.",
+      (note) => change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
+      async () => {
+        const latest = await call("GET /api/workflows/{workflow_id}/run", {
+          workflow_id,
+          limit: 1,
+          linearizable: true,
+        });
+        return latest.workflow?.pause_note ?? "";
+      },
     );
   const trigger = () =>
     openDialog({

@@ -13,6 +13,22 @@ import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { stepCounts } from "./workflow.js";
 
+const UNFINISHED = ["WAITING", "PENDING", "RUNNING", "RETRYING"];
+const SEARCHED_RUNS = 10;
+
+/**
+ * Returns a workflow with the run that stands for it. A failure stays in view while later runs are in progress.
+ * @param {Api.Workflow} workflow
+ */
+function withShownRun(workflow) {
+  const { id: workflow_id, cron, interval, last_run } = workflow;
+  if (!(cron || interval) || !UNFINISHED.includes(last_run?.status ?? "")) return workflow;
+  const options = { pages: 1, everyMs: 15_000 };
+  const { data } = read("GET /api/workflows/{workflow_id}/runs", { workflow_id, limit: SEARCHED_RUNS }, options);
+  const decided = data?.items.find(({ status }) => status === "SUCCEEDED" || status === "FAILED");
+  return decided?.status === "FAILED" ? { ...workflow, last_run: decided } : workflow;
+}
+
 export function workflowsPage() {
   const { q, namespace, cursor } = route().query;
   const reading = read(
@@ -27,7 +43,7 @@ export function workflowsPage() {
       paged(reading, empty("No workflows found", prose("Register one with the SDK or `raftsched apply`.")), (items) =>
         isPhone()
           ? briefTable(
-              items,
+              items.map(withShownRun),
               ({ id }) => id,
               (one) => ({
                 name: link(workflowName(one), `workflows/${one.id}`),
@@ -43,7 +59,7 @@ export function workflowsPage() {
                 time: one.next_run_at && ago(one.next_run_at),
               }),
             )
-          : table(items, ({ id }) => id, [
+          : table(items.map(withShownRun), ({ id }) => id, [
               [
                 "Workflow",
                 (one) =>

@@ -2,7 +2,7 @@
 
 import { mergedGroups } from "../api/failures.js";
 import { read } from "../api/readings.js";
-import { may } from "../api/rights.js";
+import { may, mayUseQueue } from "../api/rights.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
@@ -152,6 +152,12 @@ export function failedWorkers({ workers, worker_count, handlers }) {
 }
 
 /**
+ * Whether a group has dead letters on a queue of the user's grant. A group names only the queue of its newest failure.
+ * @param {Api.FailureGroup} group
+ */
+export const mayReplay = ({ dead_letters, example }) => dead_letters > 0 && (!example || mayUseQueue(example.queue));
+
+/**
  * Returns the buttons for the dead letters of a group that also match the list's filter.
  * @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Listed} listed
  */
@@ -160,7 +166,7 @@ export function groupActions(group, { executions, list }) {
   const about = `${taskName(group)}: ${causeText(group)}`;
   return (
     group.dead_letters > 0 && [
-      bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
+      mayReplay(group) && bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
       bulkAction("Discard", "DISCARD_DEAD_LETTERS", selection, about),
     ]
   );

@@ -1,6 +1,7 @@
 // The table of queues with their backlogs, and the button that pauses or resumes a queue.
 
 import { change } from "../api/change.js";
+import { call } from "../api/client.js";
 import { may, mayUseQueue } from "../api/rights.js";
 import { openPauseDialog } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
@@ -29,12 +30,14 @@ export function queueSwitch({ name, pause }) {
     return action("Resume", "ResumeQueue", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
   const effect =
     "Workers take nothing more from this queue. Its jobs still become due, and executions in progress continue.";
-  return action(
-    "Pause",
-    "PauseQueue",
-    () => openPauseDialog(name, effect, (note) => change("POST /api/queues/{name}:pause", { name, note })),
-    { about: name },
-  );
+  const askToPause = () =>
+    openPauseDialog(
+      name,
+      effect,
+      (note) => change("POST /api/queues/{name}:pause", { name, note }),
+      async () => (await call("GET /api/queues/{name}", { name, linearizable: true })).pause?.note ?? "",
+    );
+  return action("Pause", "PauseQueue", askToPause, { about: name });
 }
 
 /** @param {Api.QueueStatus[]} queues @param {boolean} whole also show the workers, the rates and the actions */
