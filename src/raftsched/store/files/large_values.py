@@ -32,7 +32,7 @@ class _CursorEnd(ctypes.Structure):
 
 # Any other build of py-lmdb reads whole values, page by page. A test fails then, so that an update includes a check of
 # the structure.
-_KNOWN_CURSOR = lmdb.Cursor if lmdb.__version__ == "3.0.0" and hasattr(lmdb, "cpython") else None
+_KNOWN_CURSOR = lmdb.Cursor if lmdb.__version__ == "3.1.0" and hasattr(lmdb, "cpython") else None
 _END_OFFSET = lmdb.Cursor.__basicsize__ - ctypes.sizeof(_CursorEnd)
 
 
