@@ -12,7 +12,6 @@ _IMAGE = "localhost/raftsched:"
 # For each file that spells out the version, a pattern of the text before it. The first file is the source.
 PLACES = {
     "pyproject.toml": '^version = "',
-    "clients/go/README.md": "raftsched@v",
     "clients/java/pom.xml": r"<artifactId>raftsched-stubs</artifactId>\s+<version>",
     "clients/typescript/README.md": r"\./raftsched-",
     "clients/typescript/package-lock.json": r'"name": "raftsched",\s+"version": "',

@@ -303,7 +303,7 @@ def test_whoever_has_both_distributions_is_told_what_to_do(wheel: Path, tmp_path
     application = Application(tmp_path)
     write_tests(tmp_path)
     advice = "pip uninstall raftsched raftsched-client"
-    install(application.venv, *FIFTH.directory.glob("*.whl"), "pytest")
+    install(application.venv, FIFTH.wheel, "pytest")
     application.add(wheel)
     assert application.run("python", "-W", "error", "-c", "import mail") == ""
     assert advice in application.run("raftsched", "worker", "--help")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.cluster.harness import Cluster, Machine
 from tests.released.mixed import MixedCluster
-from tests.released.releases import HERE, ROOT, install, output_of, pip_of
+from tests.released.releases import HERE, ROOT, install, output_of
 from tests.released.tails import kill_under_load, unmet_requirements
 from tests.waiting import until
 from tests.webhook_receiver import receiving
@@ -64,16 +64,16 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
     """Records the fixtures into a new directory, named after the commit's version, and returns it. Never overwrites."""
     source, made = scratch / "source", scratch / "made"
     output_of("git", "clone", ROOT, source)
-    output_of("git", "checkout", output_of("git", "rev-parse", commit).strip(), cwd=source)
+    commit = output_of("git", "rev-parse", f"{commit}^{{commit}}").strip()
+    output_of("git", "checkout", commit, cwd=source)
     directory = into / tomllib.loads((source / "pyproject.toml").read_text())["project"]["version"]
     if directory.exists():
         raise SystemExit(f"{directory} exists: the fixtures of a release never change")
     made.mkdir()
-    constraints = Path(shutil.copy(source / ".ci" / "constraints.txt", made))
+    (made / "commit").write_text(f"{commit}\n")
     # The release's upgrade tests use pip to install the release before it.
-    install(scratch / "venv", f"{source}[dev]", "pip", "--constraint", constraints)
+    install(scratch / "venv", f"{source}[dev]", "pip", "--constraint", source / ".ci" / "constraints.txt")
     python = str(scratch / "venv" / "bin" / "python")
-    output_of(*pip_of(scratch / "venv"), "wheel", "--no-deps", "--wheel-dir", made, source)
     _pack(made / "surface.json.xz", output_of(python, "-m", "tests.released.surface").encode())
     with tarfile.open(made / "proto.tar.xz", "w:xz") as archive:
         archive.add((source / "proto").resolve(), "proto", filter=_without_owner)

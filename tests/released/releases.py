@@ -1,24 +1,25 @@
-"""Finds the earlier releases that have fixtures here, and installs each on demand into a separate virtual
-environment.
-"""
+"""Finds the earlier releases that have fixtures here, and builds and installs each on demand from its commit."""
 
 import fcntl
-import hashlib
 import json
 import lzma
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
+import pytest
 from packaging.requirements import Requirement
 
 from raftsched.model.levels import RELEASE_OF_LEVEL
+from tests.programs import require_program
 from tests.released.golden import Log
 
 HERE = Path(__file__).resolve().parent
@@ -35,6 +36,10 @@ class Released:
 
     def __str__(self) -> str:
         return self.directory.name
+
+    @property
+    def commit(self) -> str:
+        return (self.directory / "commit").read_text().strip()
 
     @property
     def level(self) -> int:
@@ -63,20 +68,38 @@ class Released:
         return map(Log.of_line, self.unpacked("golden.jsonl").decode().splitlines())
 
     @cached_property
+    def wheel(self) -> Path:
+        """The release's wheel, built from its commit. Skips the test if git's history lacks that commit."""
+
+        def build(into: Path) -> None:
+            found = subprocess.run([require_program("git"), "cat-file", "-e", self.commit], cwd=ROOT, check=False)
+            if found.returncode:
+                pytest.skip("the earlier releases are built from git's history, which is missing or shallow")
+            with tempfile.TemporaryDirectory() as source:
+                output_of("git", "archive", f"--output={source}/source.tar", self.commit)
+                output_of("tar", "--extract", "--file=source.tar", cwd=Path(source))
+                constraints = shutil.copy(Path(source, ".ci", "constraints.txt"), into)
+                options = "--wheel", "--out-dir", into, "--build-constraints", constraints
+                output_of(sys.executable, "-m", "uv", "build", "--python", sys.executable, *options, source)
+
+        return self._made_once("wheel", build) / f"raftsched-{self}-py3-none-any.whl"
+
+    @cached_property
     def python(self) -> str:
         """An interpreter with this release and the dependencies that it was tested with."""
-        (wheel,) = self.directory.glob("*.whl")
-        constraints = self.directory / "constraints.txt"
-        content = hashlib.sha256(wheel.read_bytes() + constraints.read_bytes()).hexdigest()[:8]
-        home = Path(sys.prefix) / "releases" / f"{self}-{content}"
-        home.mkdir(parents=True, exist_ok=True)
-        with (home / "lock").open("w") as lock:
-            # The lock ensures that only one of several parallel test processes installs the release.
+        wanted = self.wheel, "--constraint", self.wheel.with_name("constraints.txt")
+        return str(self._made_once("venv", lambda into: install(into, *wanted)) / "bin" / "python")
+
+    def _made_once(self, name: str, make: Callable[[Path], None]) -> Path:
+        """Returns a directory below the tests' environment, which only one of several parallel processes fills."""
+        made = Path(sys.prefix) / "releases" / f"{self}-{self.commit[:9]}" / name
+        made.mkdir(parents=True, exist_ok=True)
+        with made.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not (home / "installed").exists():
-                install(home / "venv", wheel, "--constraint", constraints)
-                (home / "installed").touch()
-        return str(home / "venv" / "bin" / "python")
+            if not made.with_suffix(".done").exists():
+                make(made)
+                made.with_suffix(".done").touch()
+        return made
 
     def run(self, *arguments: object, given: str = "") -> str:
         """Runs this release's interpreter in the repository and returns its output."""
@@ -114,7 +137,7 @@ def _numbers(version: str) -> tuple[int, ...]:
 
 # The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, PREVIOUS = *RELEASES[:6], RELEASES[-1]
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, PREVIOUS = *RELEASES[:7], RELEASES[-1]
 
 
 def scenario_logs(release: Released) -> dict[int, Log]:

@@ -21,6 +21,7 @@ LAST_TABLE_OF_LEVEL = {
     5: "execution_values",
     6: "key_sets",
     7: "key_sets",
+    8: "key_sets",
 }
 # The previous release's level shares the most code with the open level, so the short run has its logs.
 EACH_RELEASE = [pytest.param(one, marks=[pytest.mark.suite("short")] * (one == PREVIOUS)) for one in RELEASES]

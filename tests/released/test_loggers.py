@@ -20,8 +20,7 @@ def logger_names(sources: Iterable[tuple[str, str]]) -> set[str]:
 
 @pytest.mark.parametrize("package", ["raftsched.client", "raftsched.cli"])
 def test_the_loggers_in_users_processes_keep_their_names(package: str) -> None:
-    (path,) = PREVIOUS.directory.glob("*.whl")
-    with zipfile.ZipFile(path) as wheel:
+    with zipfile.ZipFile(PREVIOUS.wheel) as wheel:
         then = logger_names((name, wheel.read(name).decode()) for name in wheel.namelist() if name.endswith(".py"))
     source = ROOT / "src"
     now = logger_names((str(path.relative_to(source)), path.read_text()) for path in source.rglob("*.py"))

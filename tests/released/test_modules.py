@@ -40,8 +40,7 @@ def defined_names(source: bytes) -> Iterator[str]:
 
 def top_modules(release: Released) -> dict[str, set[str]]:
     """Returns the public names of each module at the top of `raftsched` and of `raftsched.client`."""
-    (path,) = release.directory.glob("*.whl")
-    with zipfile.ZipFile(path) as wheel:
+    with zipfile.ZipFile(release.wheel) as wheel:
         return {
             file.removesuffix(".py").replace("/", "."): {n for n in defined_names(wheel.read(file)) if n[0] != "_"}
             for file in wheel.namelist()

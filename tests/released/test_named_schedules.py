@@ -10,7 +10,7 @@ from raftsched.client import CatchUpPolicy, OverlapPolicy, SyncClient, Worker
 from raftsched.model import levels
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import HERE, RELEASES, output_of
+from tests.released.releases import SIXTH, output_of
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
@@ -41,7 +41,7 @@ outbox.relay(engine, app.client).hand_over()
 """
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.6.0"], ids=str)
+@pytest.mark.parametrize("release", [SIXTH], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 def test_no_tick_is_doubled_or_missed(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
     def save(name: str) -> None:
@@ -69,7 +69,7 @@ def test_no_tick_is_doubled_or_missed(cluster: MixedCluster, old: str, tmp_path:
         metadata.create_all(engine)
         with engine.begin() as connection:
             outbox.add(connection, task.recurring("overtaken", every=60).prepare())
-        output_of(sys.executable, "-c", RELAYING_PROGRAM, *(HERE / "0.6.0").glob("*.whl"), address, str(engine.url))
+        output_of(sys.executable, "-c", RELAYING_PROGRAM, SIXTH.wheel, address, str(engine.url))
         assert outbox.relay(engine, client).hand_over() == 0
         assert {one.name: one.job.id for one in task.schedules()} == jobs
         ran = len(ticks("new"))

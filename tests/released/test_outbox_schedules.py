@@ -9,7 +9,7 @@ import sqlalchemy as sql
 from raftsched.client import Worker
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
-from tests.released.releases import HERE, output_of
+from tests.released.releases import FIFTH, SIXTH, Released, output_of
 
 # The release is imported from its wheel, because its own environment lacks SQLAlchemy. It gets no client, so it fails
 # if it tries to send a row.
@@ -43,7 +43,7 @@ def test_the_rows_of_both_releases_keep_their_order(tmp_path: Path) -> None:
     metadata.create_all(engine)
     with engine.begin() as connection:
         outbox.add(connection, task.recurring("9/a", every=60).prepare())
-    output_of(sys.executable, "-c", WRITER, *(HERE / "0.6.0").glob("*.whl"), url)
+    output_of(sys.executable, "-c", WRITER, SIXTH.wheel, url)
     with engine.begin() as connection:
         outbox.add(connection, task.prepare_unschedule_all("7/"), task.prepare_pause("8/a"))
     with LocalCluster(app):
@@ -51,8 +51,8 @@ def test_the_rows_of_both_releases_keep_their_order(tmp_path: Path) -> None:
         assert [(one.name, one.paused) for one in task.schedules()] == [("8/a", True)]
 
 
-@pytest.mark.parametrize("version", ["0.5.0", "0.6.0"])
-def test_an_earlier_relay_does_not_touch_the_changes_of_schedules(tmp_path: Path, version: str) -> None:
+@pytest.mark.parametrize("release", [FIFTH, SIXTH], ids=str)
+def test_an_earlier_relay_does_not_touch_the_changes_of_schedules(tmp_path: Path, release: Released) -> None:
     metadata, url = sql.MetaData(), f"sqlite:///{tmp_path}/shop.db"
     outbox, engine = Outbox(metadata), sql.create_engine(url, poolclass=sql.NullPool)
     task = Worker().task(name="digest")(lambda: None)
@@ -63,7 +63,6 @@ def test_an_earlier_relay_does_not_touch_the_changes_of_schedules(tmp_path: Path
     assert outbox.relay(engine, Worker().client)._table.claim([1], "dead", 0, 1)
     with engine.begin() as connection:
         before = connection.execute(outbox.table.select()).all()
-    (wheel,) = (HERE / version).glob("*.whl")
-    assert output_of(sys.executable, "-c", RELAY, wheel, url).strip() == "0"
+    assert output_of(sys.executable, "-c", RELAY, release.wheel, url).strip() == "0"
     with engine.begin() as connection:
         assert connection.execute(outbox.table.select()).all() == before

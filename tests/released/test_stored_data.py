@@ -72,6 +72,7 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app.handler("traced")(stored.traced)
         app.handler("parent")(stored.parent)
         app.handler("flow", strict=True)(stored.flow)
+        app.handler("resumed", strict=True)(stored.resumed)
         remind = stored.reminders(app)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
@@ -90,6 +91,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
             await _resume_level_6(client, facts["ids"]["jobs"])
         if "level 7" in facts["ids"]:
             await _resume_level_7(client, remind, facts["ids"]["jobs"], facts["ids"]["level 7"])
+        if "level 8" in facts["ids"]:
+            await _resume_level_8(client, remind, facts["ids"]["jobs"], facts["ids"]["level 8"])
         app.stop()
         await serving
 
@@ -136,6 +139,15 @@ async def _resume_level_7(client: Client, remind: Task, jobs: dict[str, int], fa
     assert await remind.recurring("7/course", cron="* * * * * *", max_runs=2).aschedule("course") is None
     for title, runs in (("named: past date", 1), ("named: course", 2)):
         assert len(await stored.listed(client.executions(jobs[title], linearizable=True))) == runs
+
+
+async def _resume_level_8(client: Client, remind: Task, jobs: dict[str, int], facts: dict) -> None:
+    """Checks the journal of a replay from a wait, and the count of a named schedule whose limit was lifted."""
+    await client.signal(jobs["replayed flow"], "verdict", "good")
+    result = await client.wait_value(jobs["replayed flow"])
+    assert result.pop("exported at") < facts["filled at"], "the large step ran again"
+    assert result == {"exported": stored.LARGE}
+    assert await remind.recurring("8/course", cron="* * * * * *", max_runs=1).aschedule("course") is None
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

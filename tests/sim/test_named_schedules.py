@@ -8,7 +8,7 @@ from raftsched.state.commands import pause
 from raftsched.state.commands.named_schedules import batch, rerouting, stopping
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store.jobs import schedule_records
-from tests.released.releases import PREVIOUS, SIXTH, Released
+from tests.released.releases import SEVENTH, SIXTH, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.runner import for_schedules
@@ -24,7 +24,7 @@ def test_schedules_are_changed_while_nodes_crash() -> None:
     assert all(f"'{call}'" in summary for call in CALLS)
 
 
-@pytest.mark.parametrize(("origin", "own_call"), [(SIXTH, "requests below level 7"), (PREVIOUS, "changes of queue")])
+@pytest.mark.parametrize(("origin", "own_call"), [(SIXTH, "requests below level 7"), (SEVENTH, "changes of queue")])
 def test_schedules_of_the_previous_releases_go_through_the_upgrade(
     origin: Released, own_call: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.commands import UP_TO_LEVEL
 from raftsched.state.results import Result
-from tests.released.releases import FIFTH, FIRST, FOURTH, PREVIOUS, RELEASES, SECOND, SIXTH, THIRD, Released
+from tests.released.releases import FIFTH, FIRST, FOURTH, PREVIOUS, RELEASES, SECOND, SEVENTH, SIXTH, THIRD, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
@@ -25,13 +25,13 @@ def under_faults(seed: int, origin: Released) -> Settings:
     return replace(drawn, upgrade_share=0.4, client_pause_s=(1.0, 6.0), has_bursts=origin is not PREVIOUS)
 
 
-# The upgrades from 0.2.0 to 0.6.0 run the migrations of levels 3 to 7, each on the data of the level before it. In
+# The upgrades from 0.2.0 to 0.7.0 run the migrations of levels 3 to 8, each on the data of the level before it. In
 # CI, the upgrade from level 1 stands for the older ones.
 @pytest.mark.parametrize(
     ("seed", "origin"),
     [
-        pytest.param(seed, origin, marks=() if origin in (SIXTH, PREVIOUS) else pytest.mark.soak)
-        for seed, origin in [(102, SECOND), (101, THIRD), (104, FOURTH), (105, FIFTH), (106, SIXTH), (107, PREVIOUS)]
+        pytest.param(seed, origin, marks=() if origin in (SIXTH, SEVENTH, PREVIOUS) else pytest.mark.soak)
+        for seed, origin in [(102, SECOND), (101, THIRD), *enumerate((FOURTH, FIFTH, SIXTH, SEVENTH, PREVIOUS), 104)]
     ],
     ids=str,
 )

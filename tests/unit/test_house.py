@@ -141,7 +141,7 @@ def text_files() -> Iterator[Path]:
     for name in sorted(TOP_LEVEL - {".gitignore"}):
         top = ROOT / name
         for path in [top] if top.is_file() else sorted(top.rglob("*")):
-            if path.is_file() and is_ours(path) and path.suffix not in {".png", ".pyc", ".xz", ".whl"}:
+            if path.is_file() and is_ours(path) and path.suffix not in {".png", ".pyc", ".xz"}:
                 yield path
 
 

@@ -17,6 +17,7 @@ LEVEL_5 = 5
 LEVEL_6 = 6
 LEVEL_7 = 7
 LEVEL_8 = 8
+LEVEL_9 = 9
 
 # The first release that supports each level.
 RELEASE_OF_LEVEL = {
@@ -28,11 +29,12 @@ RELEASE_OF_LEVEL = {
     LEVEL_6: "0.6.0",
     LEVEL_7: "0.7.0",
     LEVEL_8: "1.0.0",
+    LEVEL_9: "2.0.0",
 }
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_8
+HIGHEST = LEVEL_9
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 

@@ -71,8 +71,7 @@ _RELEASED_AS: dict[str, dict[tuple[ModuleType, str], str | None]] = {
         (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
     },
 }
-_RELEASED_AS["0.6.0"] = {**_RELEASED_AS["0.5.0"]}
-_RELEASED_AS["0.7.0"] = {**_RELEASED_AS["0.5.0"]}
+_RELEASED_AS |= {version: {**_RELEASED_AS["0.5.0"]} for version in ("0.6.0", "0.7.0", "1.0.0")}
 
 
 def released_names(release: Released) -> dict[tuple[ModuleType, str], str]:
@@ -84,8 +83,7 @@ def released_names(release: Released) -> dict[tuple[ModuleType, str], str]:
     names = _RELEASED_AS.get(str(release), {})
     if missing := [f"{module.__name__}.{name}" for module, name in _SIZES if (module, name) not in names]:
         raise LookupError(f"_RELEASED_AS has no entry for {missing} in release {release}")
-    (path,) = release.directory.glob("*.whl")
-    with ZipFile(path) as wheel:
+    with ZipFile(release.wheel) as wheel:
         for dotted in filter(None, names.values()):
             module_name, _, constant = dotted.rpartition(".")
             file = module_name.replace(".", "/") + ".py"

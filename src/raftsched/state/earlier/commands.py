@@ -45,6 +45,7 @@ class Commands(NamedTuple):
 # Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
 # must descend. None means that the command does not exist.
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
+    levels.LEVEL_8: {},
     levels.LEVEL_7: {
         "change_schedules": partial(apply_change_schedules, rules=schedule_saves.RULES),
     },
