@@ -152,7 +152,8 @@ async def _resume_level_8(client: Client, remind: Task, jobs: dict[str, int], fa
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:
     """Checks that searches and explanations cover the rows that were written before their indexes existed."""
-    assert [one.job_id async for one in client.find_executions(error_class="PermanentError")] == [jobs["dead letter"]]
+    failed = [jobs[title] for title in ("replayed flow", "dead letter") if title in jobs]
+    assert [one.job_id async for one in client.find_executions(error_class="PermanentError")] == failed
     assert {one.id async for one in client.workflows()} == set(workflows.values())
     assert "the mail server is down" in (await client.explain(jobs["paused"])).summary
     assert "no worker serves the queue unserved" in (await client.explain(jobs["nobody serves it"])).summary
