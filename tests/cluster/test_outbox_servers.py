@@ -9,7 +9,7 @@ import sqlalchemy as sql
 
 from tests.unit.outbox import sqlalchemy_cases as cases
 from tests.unit.outbox.contract import DIGEST
-from tests.unit.outbox.server_contract import ServerContract
+from tests.unit.outbox.server_contract import ServerContract, mails
 
 
 @functools.cache
@@ -60,6 +60,13 @@ class RelayOnServer(OnServer, ServerContract):
         with sql.create_engine(self.engine.url, poolclass=sql.NullPool).begin() as connection:
             result = connection.exec_driver_sql(statement)
             return result.all() if result.returns_rows else []
+
+    def test_a_listener_of_the_engine_may_have_begun_the_transaction(self):
+        self.write(*mails(3))
+        query = f"SELECT * FROM {cases.outbox.table.name}"
+        sql.event.listen(self.engine, "checkout", lambda connection, *_: connection.cursor().execute(query))
+        with self.open_transaction(*mails(1)):
+            assert self.relay().hand_over() == 3
 
     def test_the_changes_of_a_schedule_arrive_in_the_order_in_which_they_locked_a_row(self):
         lock = sql.select(cases.Order).with_for_update()

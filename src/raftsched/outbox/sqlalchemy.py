@@ -185,6 +185,8 @@ def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connecti
     """
     try:
         if connection.dialect.name in mysql.NAMES:
+            # The application's listeners may have begun a transaction, for example by a query at the checkout.
+            connection.exec_driver_sql("COMMIT")
             connection.exec_driver_sql(mysql.READ_COMMITTED)
         return work(connection)
     except sql.exc.DBAPIError:
