@@ -25,8 +25,8 @@ DIVISOR = 4
 class _Turn:
     """One call's claim on the budget. It lasts as long as the call's task, which also sends the response."""
 
-    # A gRPC connection, or the IP address of HTTP connections.
-    client: str
+    # Identifies the call's connection.
+    client: object
     size_bytes: int
     # Done once the budget counts `size_bytes`, or cancelled if the call has ended before.
     granted: asyncio.Future[None] = field(default_factory=asyncio.Future)
@@ -40,9 +40,9 @@ class LargeResponses:
         self._turns: dict[asyncio.Task[Any], _Turn] = {}
         # The bytes of the granted turns, in all and by client.
         self._held_bytes = 0
-        self._held_by: Counter[str] = Counter()
+        self._held_by: Counter[object] = Counter()
         # Each client's other turns, oldest first. No queue is empty.
-        self._waiting: dict[str, deque[_Turn]] = {}
+        self._waiting: dict[object, deque[_Turn]] = {}
         self._will_grant = False
 
     async def read(self, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
@@ -53,8 +53,10 @@ class LargeResponses:
         if size_bytes <= SMALL_BYTES or task in self._turns:
             return response
         assert task is not None
+        # Over HTTP, the peer is only an address, which all users of a proxy share.
+        client = getattr(context, "connection", None) or context.peer()
         # Even a response above any share must fit while the server is idle.
-        turn = self._turns[task] = _Turn(context.peer(), min(size_bytes, BUDGET_BYTES // (2 * DIVISOR)))
+        turn = self._turns[task] = _Turn(client, min(size_bytes, BUDGET_BYTES // (2 * DIVISOR)))
         task.add_done_callback(self._end)
         if self._try_grant(turn):
             return response

@@ -27,6 +27,8 @@ class CallContext:
 
     address: str
     metadata: Metadata = field(repr=False)
+    # Tells the connections from one address apart, as gRPC's `peer` does by their ports.
+    connection: object = None
     # The user name that a trusted proxy has sent; empty if there is none.
     person: str = ""
     # `port_tokens` has the grants of the read and write tokens that are valid only on this HTTP port, by token hash.
@@ -64,7 +66,7 @@ def context_of(request: web.Request) -> CallContext:
     metadata = [(key, text) for key in _PASSED_ON if (text := request.headers.get(key)) and text.isascii()]
     if name := request.headers.get(CALLER_KEY):
         metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
-    return CallContext(request.remote or "", metadata)
+    return CallContext(request.remote or "", metadata, connection=request.protocol)
 
 
 class LocalCalls:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from raftsched.api.http.calls import CallContext
 from raftsched.client import Client, JobSpec
 from raftsched.v1.execution_pb2 import GetResultResponse
 from raftsched.v1.job_pb2 import ListJobsRequest
+from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api
 from tests.waiting import eventually
 
@@ -123,3 +125,14 @@ async def test_any_read_of_a_node_waits_for_its_turn(api: Api, sdk: Client, monk
     for task in stalled.tasks:
         task.cancel()
     assert [len(job.payload) for job in (await page).jobs] == [100_000] * 5
+
+
+async def test_stalled_downloads_do_not_delay_the_other_users_of_their_proxy(api: Api, sdk: Client) -> None:
+    job = await sdk.create("h", payload=bytes(4 * MIB), delay=60)
+    request = f"GET /api/jobs/{job.id} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+    responses = api.server.interceptor._large_responses
+    async with serving_http(api) as http, AsyncExitStack() as stalled:
+        for _ in range(5):
+            await stalled.enter_async_context(http.raw(request))
+        await eventually(lambda: len(responses._held_by) == 5, "each download has its turn")
+        assert (await http.ok(f"GET /api/jobs/{job.id}"))["handler"] == "h"
