@@ -245,9 +245,11 @@ def page_at(port: int) -> tuple[int, bytes] | None:
     return None
 
 
-@pytest.mark.parametrize("server", ["gunicorn", pytest.param("uwsgi", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("server", ["gunicorn", "gunicorn as a daemon", pytest.param("uwsgi", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("loading", [[CLIENT, LIBRARY], [LIBRARY, CLIENT]], ids=["client first", "library first"])
-def test_a_pre_fork_server_uses_a_client_and_another_library(shop: Shop, server: str, loading: list[str]) -> None:
+def test_a_pre_fork_server_uses_a_client_and_another_library(
+    shop: Shop, server: str, loading: list[str], tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     web = """
         def wsgi(_environment, respond):
             with SyncClient() as client:
@@ -264,6 +266,10 @@ def test_a_pre_fork_server_uses_a_client_and_another_library(shop: Shop, server:
     else:
         options = [f"--bind=127.0.0.1:{port}", "--preload", "--no-control-socket"]
         command = [sys.executable, "-m", "gunicorn", "shop:wsgi", *options]
+    if server.endswith("daemon"):
+        pid_file = tmp_path / "gunicorn.pid"
+        command += ["--daemon", f"--pid={pid_file}"]
+        request.addfinalizer(lambda: os.killpg(os.getpgid(int(pid_file.read_text())), SIGKILL))
     with shop.running(command):
         assert until(lambda: page_at(port), "the server responds") == (200, b"1 2")
 

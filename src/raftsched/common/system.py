@@ -383,11 +383,16 @@ def check_forks(check: Callable[[Callable[[], int]], None]) -> None:
         subprocess.Popen.__init__ = checked_start  # type: ignore[method-assign,assignment]
 
 
-def is_forked() -> bool:
-    """Whether this process was forked, and has not run another program since. Only Linux can tell."""
-    with contextlib.suppress(OSError):
-        # PF_FORKNOEXEC, in the field `flags` of proc_pid_stat(5).
-        return bool(int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[6]) & 0x40)
+def is_forked_worker() -> bool:
+    """Whether this process was forked, and has not run another program since. Only Linux can tell.
+
+    A daemon does not count, although it is forked too. It has left its parent's session.
+    """
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            # PF_FORKNOEXEC, in the field `flags` of proc_pid_stat(5).
+            is_forked = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[6]) & 0x40
+            return bool(is_forked) and os.getsid(os.getppid()) == os.getsid(0)
     return False
 
 

@@ -130,7 +130,7 @@ def _other_code_uses(grpc: ModuleType) -> bool:
 
 def _will_fork() -> bool:
     """Whether this is the master of a pre-fork server. Its application may yet import a library that uses gRPC."""
-    return any(name in sys.modules for name in _PRE_FORK_SERVERS) and not system.is_forked()
+    return any(name in sys.modules for name in _PRE_FORK_SERVERS) and not system.is_forked_worker()
 
 
 @functools.cache
