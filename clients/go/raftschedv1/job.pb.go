@@ -985,8 +985,10 @@ type Job struct {
 	// The latest executions and skips, newest first. ListJobsRequest.recent_runs sets their number. Ignored in requests.
 	RecentRuns []*Run `protobuf:"bytes,46,rep,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
 	// The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set
-	// while later runs wait, run or are skipped. The success of a replay or a backfill clears only a run of the same or an
-	// earlier scheduled time. Set only by ListJobs with `recent_runs`; ignored in requests. Since 2.0.0.
+	// while later runs wait, run or are skipped. If runs overlap, a success clears only the failures that came before its
+	// end. The success of a replay or a backfill clears only a run of the same or an earlier scheduled time, and its
+	// failure does not count if a run of a later scheduled time has succeeded. Only the newest 200 executions are read.
+	// Set only by ListJobs with `recent_runs`; ignored in requests. Since 2.0.0.
 	UnsuccessfulRun *Run `protobuf:"bytes,69,opt,name=unsuccessful_run,json=unsuccessfulRun,proto3" json:"unsuccessful_run,omitempty"`
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`

@@ -41,7 +41,7 @@ _RECOVERY_LINKS = 10
 MAX_STREAK_LINKS = 1_000
 # How many silent exits are passed in the search for a later success, besides _RECOVERY_LINKS other executions.
 _SILENT_LINKS = 200
-# How many executions `unsuccessful_run` passes that decide nothing, such as those that wait for a worker.
+# How many executions of a job `unsuccessful_run` reads.
 _UNDECIDED_LINKS = 200
 
 
@@ -163,48 +163,61 @@ def streak_of(view: View, job: FailingJob) -> Streak:
 def unsuccessful_run(view: View, job: int, newest: int) -> Found | None:
     """Returns the job's newest execution that has failed an attempt or was cancelled, unless it has succeeded since.
 
-    `newest` is the job's newest execution. A replay or a backfill is about an earlier tick, so its success does not
-    make up for a later tick, and its cancel does not count.
+    `newest` is the job's newest execution. Runs may overlap, so a success makes up only for the failures before its
+    end. A replay or a backfill is about an earlier tick: its success does not make up for a later tick, its failure
+    does not count if a later tick has succeeded, and its cancel never counts.
     """
-    made_up_ms = -1
+    # Of the successes so far: the latest tick of all, that of replays and backfills, and the latest end of the others.
+    succeeded_tick_ms = made_up_ms = success_end_ms = -1
+    found: list[Found] = []
     for execution, execution_row, _ in islice(chain(view, job, newest), _UNDECIDED_LINKS):
-        # A removed execution counts as a success, because retention never removes an unresolved failure.
         if execution_row is None:
-            return None
-        status = execution_row[rows.EXECUTION_STATUS]
-        tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+            # A removed execution counts as a success, because retention never removes an unresolved failure.
+            if success_end_ms < 0:
+                break
+            continue
+        status, tick_ms = execution_row[rows.EXECUTION_STATUS], _tick_ms(execution_row)
         is_of_earlier_tick = rows.cause_of(execution_row) in (EXECUTION_CAUSE_REPLAY, EXECUTION_CAUSE_BACKFILL)
         if status == ExecutionState.SUCCEEDED:
+            succeeded_tick_ms = max(succeeded_tick_ms, tick_ms)
+            if is_of_earlier_tick:
+                made_up_ms = max(made_up_ms, tick_ms)
+            else:
+                success_end_ms = max(success_end_ms, change_ms(execution_row))
+            continue
+        if status == ExecutionState.CANCELLED:
+            counts = not is_of_earlier_tick and success_end_ms < 0
+        else:
+            counts = _has_failed(execution_row) and change_ms(execution_row) > success_end_ms
+        if counts and tick_ms > made_up_ms:
             if not is_of_earlier_tick:
-                return None
-            made_up_ms = max(made_up_ms, tick_ms)
-        elif tick_ms > made_up_ms and (
-            _has_failed(execution_row) or (status == ExecutionState.CANCELLED and not is_of_earlier_tick)
-        ):
-            return execution, execution_row
-    return None
+                later = (one for one in found if _tick_ms(one[1]) >= max(tick_ms, succeeded_tick_ms))
+                return next(later, (execution, execution_row))
+            found.append((execution, execution_row))
+    return next((one for one in found if _tick_ms(one[1]) >= succeeded_tick_ms), None)
 
 
 def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob | None:
-    packed_job, (execution, execution_row) = keys.pack_id(job), failed
+    packed_job, execution_row = keys.pack_id(job), failed[1]
     job_row = job_table.get(view, packed_job)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     recurs, is_dead = is_recurring(view, packed_job, job_row), _is_dead(execution_row)
     if is_dead and not recurs and change_ms(execution_row) < now_ms - DAY_MS:
         return None
-    if is_dead and _has_recovered(view, job, job_row, execution):
+    if is_dead and _has_recovered(view, job, job_row, failed):
         return None
     workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)) or b"")
     return FailingJob(job, failed, recurs, workflow, _began_ms(execution_row), is_dead)
 
 
-def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
-    """Whether the job has succeeded since the execution `dead_letter`.
+def _has_recovered(view: View, job: int, job_row: bytes, failed: Found) -> bool:
+    """Whether a later execution of the job has succeeded since the execution `failed` became a dead letter.
 
     It is assumed to have succeeded if it has had _RECOVERY_LINKS or more executions since, because no more are read.
     Silent exits do not count, so that the idle runs of `test … && work` do not hide a failure of the work.
     """
+    dead_letter, failed_ms = failed[0], change_ms(failed[1])
     if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
         return False
     others = 0
@@ -212,12 +225,20 @@ def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bo
         if link <= dead_letter:
             return False
         # A removed execution counts as a success, because retention never removes an unresolved failure.
-        if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
+        if execution_row is None:
             return True
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
+            if change_ms(execution_row) >= failed_ms:
+                return True
+            continue
         others += error_of(execution_row) != SILENT_EXIT
         if others == _RECOVERY_LINKS:
             return True
     return False
+
+
+def _tick_ms(execution_row: bytes) -> int:
+    return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
 
 
 def _is_dead(execution_row: bytes) -> bool:

@@ -188,3 +188,39 @@ def test_a_job_that_is_moved_without_its_name_gets_a_warning(cli: CommandLine) -
     assert "whose name begins with web3/" in cli.run(*update, "web1/backup", "--queue", "web3").stderr
     assert cli.run(*update, "web2/backup", "--queue", "web4", "--name", "web4/backup").stderr == ""
     assert [one["job_name"] for one in fleet.lines("--host-jobs")] == ["web4/backup"]
+
+
+def test_a_failure_after_an_overlapping_success_is_a_problem(cli: CommandLine, tmp_path: Path) -> None:
+    fleet, release = Fleet(cli, "hosts-overlapping"), tmp_path / "release"
+    fleet.apply(SHELL_QUEUE)
+    fleet.job("update", "shell/backup", "--overlap", "allow")
+    fleet.trigger(f"until test -e {release}; do sleep 0.05; done; echo No space left; exit 11")
+    slow = fleet.wait_for("RUNNING")["execution_id"]
+    fleet.trigger("true")
+    fleet.wait_for("SUCCEEDED")
+    release.touch()
+    assert fleet.wait_for("FAILED")["execution_id"] == slow
+    fleet.trigger("true")
+    assert not fleet.wait_for("SUCCEEDED")["is_problem"]
+
+
+def test_a_failed_replay_counts_only_until_a_later_tick_has_succeeded(cli: CommandLine) -> None:
+    fleet = Fleet(cli, "hosts-failed-replay")
+    fleet.apply(SHELL_QUEUE)
+    fleet.trigger("exit 11")
+    first = fleet.wait_for("FAILED")
+
+    def replay_in_vain(execution: int) -> int:
+        def failed() -> Any:
+            run = cli.document("job", "get", str(first["job_id"]))["last_run"]
+            return run["outcome"] == "DEAD_LETTER" and run["execution_id"] != execution and run["execution_id"]
+
+        cli.text("dead-letter", "replay", str(execution))
+        return int(until(failed, "the replay has failed"))
+
+    replay = replay_in_vain(first["execution_id"])
+    assert fleet.wait_for("FAILED")["execution_id"] == replay
+    fleet.trigger("true")
+    fleet.wait_for("SUCCEEDED")
+    replay_in_vain(replay)
+    assert [one["status"] for one in fleet.lines()] == ["SUCCEEDED"]
