@@ -176,3 +176,30 @@ def test_a_group_has_large_buttons_and_keeps_the_error_filter(visitor: Visitor, 
     expect(visitor.row("")).to_have_text([re.compile(f"{name}-12")])
     visitor.check_accessibility()
     shop.call("POST", "dead-letter:discard", execution_ids=runs)
+
+
+@pytest.mark.parametrize(("view", "label"), [("jobs", "Argument"), ("hosts", "Label")])
+def test_half_a_pair_is_an_error_only_without_the_focus(visitor: Visitor, shop: Shop, view: str, label: str) -> None:
+    visitor.expected_statuses |= HALF_TYPED
+    visitor.open(shop.url, view)
+    visitor.type(label, "order")
+    visitor.sees("Type a name and a value")
+    error = visitor.main.locator(".notice.warn")
+    expect(error).to_have_count(0)
+    visitor.page.keyboard.press("Tab")
+    expect(error).to_have_count(1)
+
+
+@on_a_desktop
+def test_a_filter_works_while_the_url_is_throttled(visitor: Visitor, shop: Shop, name: str) -> None:
+    add_jobs(shop, name)
+    visitor.expected_statuses |= HALF_TYPED
+    visitor.open(shop.url, f"jobs?argument={name}%3Dpro")
+    # Playwright turns off Chromium's throttle, which ignores the call in the same way.
+    visitor.page.evaluate("() => { history.replaceState = () => {}; }")
+    visitor.type("Namespace", "staging")
+    visitor.press("Delete")
+    visitor.sees("Namespacestaging", "Found 2 jobs", within=visitor.dialog)
+    visitor.page.evaluate("delete history.replaceState")
+    visitor.confirm("Close")
+    expect(visitor.page).to_have_url(re.compile("namespace=staging"))

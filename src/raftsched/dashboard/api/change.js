@@ -1,11 +1,14 @@
 // Sends the API requests that change something, and then reloads the page's data. Each change carries an idempotency
 // key, so it takes effect only once even if the request is retried on another node.
 
-import { call } from "./client.js";
+import { asProblem, call } from "./client.js";
 import { reload } from "./readings.js";
 import { currentUser } from "./rights.js";
 
-/** The latest change that has not been confirmed. If the user submits it again, it reuses its idempotency key. */
+// These statuses leave open whether the change was made, by this request or by an earlier one with the same key.
+const UNDECIDED = [401, 408, 499];
+
+/** The latest change whose outcome is unknown. If the user submits it again, it reuses its idempotency key. */
 let unconfirmed = { content: "", key: "" };
 /** The tag of the latest confirmed change. The next key releases it, so that the cluster can forget it. */
 let confirmedTag = "0".repeat(32);
@@ -28,7 +31,12 @@ export async function change(endpoint, request, workMs) {
   // the audit trail.
   const isPerson = currentUser()?.caller?.proof === "PROXY";
   const headers = { "Idempotency-Key": key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
-  const response = await call(endpoint, request, { headers, workMs });
+  const response = await call(endpoint, request, { headers, workMs }).catch((error) => {
+    // The cluster would repeat a refusal for the same key, even after its cause is gone.
+    const { status } = asProblem(error);
+    if (status >= 400 && status < 500 && !UNDECIDED.includes(status)) unconfirmed = { content: "", key: "" };
+    throw error;
+  });
   unconfirmed = { content: "", key: "" };
   confirmedTag = key.split(".")[1] ?? confirmedTag;
   reload(/** @type {{index?: number}} */ (response).index);

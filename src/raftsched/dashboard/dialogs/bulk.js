@@ -1,14 +1,16 @@
 // The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
-// Items that are created after the count are not affected. The user cannot confirm before the list behind the dialog
-// shows the same filter.
+// Items that are created after the count are not affected, nor are executions that change after it. Jobs have no such
+// bound, so an action that cannot be undone counts again before it starts, and asks again if it finds more. The user
+// cannot confirm before the list behind the dialog shows the same filter.
 
 import { change } from "../api/change.js";
-import { asProblem, call } from "../api/client.js";
+import { asProblem, call, Problem } from "../api/client.js";
 import { ownNamespace } from "../api/rights.js";
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
+import { iso, now } from "../lib/time.js";
 import { action } from "../ui/action.js";
 import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
@@ -25,6 +27,11 @@ import { noteField } from "./pause.js";
  * @typedef {Selection & {list: () => import("../api/readings.js").Reading<{items: object[], next_cursor: string | null}>}} Listed
  */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
+/**
+ * The state of a count. `searched` is a fraction, and `ids` has the items that the preview gave as examples.
+ * @typedef {{data: Counted, pending: boolean, problem?: Problem, searched: number, matches: Map<string, number>,
+ *   ids: Set<string | null>}} Count
+ */
 
 export const STARTS_OVER =
   "All steps and children run again, even those that have succeeded. Unfinished children are cancelled. " +
@@ -90,7 +97,8 @@ export function bulkAction(label, kind, listed, about) {
 /** @param {keyof typeof KINDS} kind @param {Listed} listed @param {string} [about] */
 async function openBulkDialog(kind, { list, ...selection }, about) {
   const { verb, noun, effect, final } = KINDS[kind];
-  const request = { kind, ...selection, all: true };
+  const executions = selection.executions && { ...selection.executions, until: iso(now()) };
+  const request = { kind, jobs: selection.jobs, executions, all: true };
   const form = { note: "", start: "", count: "" };
   const wanted = selection.jobs ?? selection.executions;
   const settings = () => ({
@@ -98,12 +106,10 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     keep_progress: form.start === "progress",
     afresh: form.start === "afresh" || undefined,
   });
-  /** @type {import("../api/readings.js").Reading<Counted>} */
-  const counted = { pending: true, readMs: 0 };
-  /** @type {Map<string, number>} */
-  const matches = new Map();
-  let searched = 0;
-  const total = () => counted.data?.expected ?? 0;
+  let counted = newCount();
+  /** @type {Count | undefined} */
+  let recount;
+  const total = () => counted.data.expected;
   const isCounting = () => counted.pending || !list().pages;
   const problem = () => counted.problem ?? (list().pages ? undefined : list().problem);
   function mayEndSteps() {
@@ -112,7 +118,8 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     return ends && !isCounting() && !!(data?.next_cursor || data?.items.some((job) => Reflect.get(job, "step")));
   }
   // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
-  const needsCount = () => !!wanted?.text && matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
+  const needsCount = () =>
+    !!wanted?.text && counted.matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
   const body = () => [
     about && code(about),
     described(selection),
@@ -123,11 +130,10 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
         ? notice("bad", sentence(problem()?.message ?? ""))
         : notice(final ? "warn" : "busy", `${isCounting() ? "Counting…" : "Found"} ${plural(total(), noun)}`, effect),
     ),
-    counted.pending &&
-      searched > 0 &&
-      h("div.row.muted.searching", {}, meter("Searched", searched), `${Math.floor(searched * 100)} %`),
+    recount && h("p.muted", { role: "status" }, "Counting again…"),
+    progress(recount ?? counted),
     mayEndSteps() && h("p", {}, `This includes any step of a workflow that matches. ${WITHOUT_A_STEP}`),
-    matches.size > 0 && examples(matches, total(), noun),
+    counted.matches.size > 0 && examples(counted.matches, total(), noun),
     !counted.pending &&
       needsCount() &&
       field(`The matches differ, so type ${total()} to take them all`, form, "count", {
@@ -146,24 +152,69 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     final,
     body,
     ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
-    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs),
+    async submit() {
+      if (final) await countAgain();
+      await change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs);
+    },
   });
+  async function countAgain() {
+    const { newest_id, due_jobs } = counted.data;
+    const latest = newCount();
+    recount = latest;
+    await runCount(latest, { ...request, newest_id, due_jobs }, signal);
+    recount = undefined;
+    if (signal.aborted) throw new Problem(409, "Nothing was changed, because the dialog was closed during the count.");
+    if (latest.problem) throw latest.problem;
+    if (!exceeds(latest, counted)) return;
+    counted = latest;
+    throw new Problem(
+      409,
+      `Nothing was changed, because other ${noun}s match now. Check the count, and confirm again.`,
+    );
+  }
+  await runCount(counted, request, signal);
+}
+
+/** @returns {Count} */
+const newCount = () => ({ data: { expected: 0 }, pending: true, searched: 0, matches: new Map(), ids: new Set() });
+
+/**
+ * Adds up the pages of a preview in `count`.
+ * @param {Count} count @param {Api.Calls["POST /api/bulk-actions:preview"]["request"]} request @param {AbortSignal} signal
+ */
+async function runCount(count, request, signal) {
+  const { data, matches, ids } = count;
   try {
-    for (let cursor = ""; counted.pending; redraw()) {
+    for (let cursor = ""; count.pending; redraw()) {
       const page = await call("POST /api/bulk-actions:preview", { ...request, cursor }, { signal });
-      const due_jobs = counted.data?.due_jobs ?? page.due_jobs;
-      counted.data = { expected: total() + page.count, newest_id: page.newest_id, due_jobs };
+      data.expected += page.count;
+      data.newest_id = page.newest_id;
+      data.due_jobs ??= page.due_jobs;
       // A node before 0.6.0 sends no matches.
-      for (const { text, count } of page.matches ?? []) matches.set(text, (matches.get(text) ?? 0) + count);
-      searched = page.progress?.fraction ?? 0;
+      for (const one of page.matches ?? []) matches.set(one.text, (matches.get(one.text) ?? 0) + one.count);
+      for (const id of page.example_ids) ids.add(id);
+      count.searched = page.progress?.fraction ?? 0;
       cursor = page.next_cursor ?? "";
-      counted.pending = !!cursor;
+      count.pending = !!cursor;
     }
   } catch (error) {
-    counted.problem = asProblem(error);
+    count.problem = asProblem(error);
     redraw();
   }
 }
+
+/**
+ * Whether `latest` has found more items. If the preview has named all confirmed items, any other item counts as more.
+ * @param {Count} latest @param {Count} confirmed
+ */
+const exceeds = (latest, { data, ids }) =>
+  latest.data.expected > data.expected || (ids.size === data.expected && [...latest.ids].some((id) => !ids.has(id)));
+
+/** @param {Count} count */
+const progress = ({ pending, searched }) =>
+  pending &&
+  searched > 0 &&
+  h("div.row.muted.searching", {}, meter("Searched", searched), `${Math.floor(searched * 100)} %`);
 
 /**
  * Lists the different matches that come first in the order of the preview's pages. Only their counts are complete.

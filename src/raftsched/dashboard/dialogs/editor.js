@@ -2,9 +2,11 @@
 // has not seen: it reads them when it opens, and again before it saves. If they differ, it saves nothing, merges them
 // with the user's edits, and reports the conflict. The user can then save again.
 
-import { Problem } from "../api/client.js";
+import { asProblem, Problem } from "../api/client.js";
 import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { drawNow } from "../lib/redraw.js";
 import { openDialog } from "../ui/dialog.js";
 import { facts, notice } from "../ui/layout.js";
 
@@ -16,6 +18,7 @@ import { facts, notice } from "../ui/layout.js";
  * @property {string} title
  * @property {string} noun
  * @property {() => Promise<T[]>} load reads the latest state of everything that the dialog may save over
+ * @property {T[]} [assumed] stands in for the result of `load`, so that the user can type at once
  * @property {(items: T[]) => T | undefined} find picks what a save would replace, which may depend on a typed name
  * @property {(stored: T | undefined) => F} formOf
  * @property {Partial<Record<keyof F, string>>} labels the fields that a conflict lists, if they have changed
@@ -26,8 +29,10 @@ import { facts, notice } from "../ui/layout.js";
  * @property {string} [verb]
  * @property {boolean} [broad]
  */
+/** @typedef {{base: string, mine: string}} Edit the user's input has turned a field's text `base` into `mine` */
 
 const SHOWN_CHARACTERS = 200;
+const FIELD = "dialog :is(input, select, textarea)";
 
 /** @param {string} text */
 export const wordsOf = (text) => text.match(/[^\s,]+/g) ?? [];
@@ -37,28 +42,39 @@ const isSame = (one, other, compared = one) => Object.keys(compared).every((name
 
 /** @template T @template {Form} F @param {Editor<T, F>} editor */
 export async function openEditor(editor) {
-  const { title, noun, load, find, formOf, verb = "Save", broad } = editor;
-  const [view, user] = [location.hash, session.user];
-  let items = await load();
-  if (location.hash !== view || session.user !== user) return;
+  const { title, noun, load, assumed, find, formOf, sets, verb = "Save", broad } = editor;
+  const { user } = session;
+  let items = assumed;
   /** What the form shows, apart from the user's edits. */
-  let seen = find(items);
-  const form = formOf(seen);
-  // The form as the user last left it, the values that it was based on, and the result of the latest merge. They are
-  // kept so that a name which is typed on the way to a longer name leaves no trace in the form.
-  let draft = { mine: formOf(seen), base: formOf(seen), merged: formOf(seen) };
+  let seen = find(items ?? []);
+  let opened = seen;
+  const values = formOf(seen);
+  /** @type {Map<string, Edit>} */
+  const edits = new Map();
+  // Each field that gets input keeps it, whichever stored values are shown later.
+  const form = new Proxy(values, {
+    set(_, /** @type {string} */ name, mine) {
+      edits.set(name, nextEdit(formOf(seen)[name], mine, edits.get(name)));
+      return Reflect.set(values, name, mine);
+    },
+  });
   /** @type {import("../lib/dom.js").Child} */
   let conflict;
+  // It takes the focus, which would otherwise be on the button that closes the dialog.
+  /** @type {import("../lib/dom.js").Child} */
+  let placeholder = h(
+    "div.loading",
+    { role: "status", tabindex: -1, autofocus: true },
+    h("span.unseen", {}, "Loading"),
+  );
 
   /** @param {T | undefined} stored */
   function show(stored) {
-    const { mine, base } = isSame(form, draft.merged) ? draft : { mine: { ...form }, base: formOf(seen) };
-    draft = { mine, base, merged: merge(base, mine, formOf(stored), editor.sets) };
-    Object.assign(form, draft.merged);
+    Object.assign(values, merge(edits, formOf(stored), sets));
     seen = stored;
   }
-  const opened = seen;
   function body() {
+    if (!items) return placeholder;
     // The user has typed another name.
     if (find(items) !== seen) {
       conflict = undefined;
@@ -77,7 +93,7 @@ export async function openEditor(editor) {
     const [before, latest] = [formOf(seen), formOf(named)];
     if (seen && !named) {
       seen = conflict = undefined;
-      draft = { mine: { ...form }, base: latest, merged: { ...form } };
+      for (const [name, mine] of Object.entries(values)) edits.set(name, { base: latest[name], mine });
       throw new Problem(409, `Nothing was saved, because the ${noun} has been deleted. ${verb} again to create it.`);
     }
     // The stored values equal the form if an earlier save has succeeded, although its response was lost.
@@ -90,22 +106,43 @@ export async function openEditor(editor) {
       `Nothing was saved, because the ${noun} has changed. Check the form, and ${verb.toLowerCase()} again.`,
     );
   }
-  openDialog({ title, verb, broad, body, submit, ready: () => editor.ready?.(form, seen) ?? true });
+  const ready = () => !!items && (editor.ready?.(form, seen) ?? true);
+  const closed = openDialog({ title, verb, broad, body, submit, ready });
+  try {
+    const loaded = await load();
+    // Input that came first was based on the assumed values, so `submit` has to report what differs from those.
+    if (closed.aborted || edits.size) return;
+    items = loaded;
+    opened = find(items);
+    show(opened);
+  } catch (error) {
+    placeholder = h("div", { role: "alert" }, notice("bad", sentence(asProblem(error).message)));
+  }
+  drawNow();
+  if (!closed.aborted) /** @type {HTMLElement | null} */ (document.querySelector(FIELD))?.focus();
 }
 
 /**
- * Applies the user's edits, which have turned `base` into `mine`, to `theirs`.
- * @template {Form} F @param {F} base @param {F} mine @param {F} theirs @param {(keyof F)[]} sets
+ * Returns the edit that turns `stored` into `mine`. A word that the user has added stays theirs, even if it is stored.
+ * @param {string} stored @param {string} mine @param {Edit} earlier
  */
-function merge(base, mine, theirs, sets = []) {
-  const merged = Object.keys(theirs).map((name) => {
-    if (mine[name] === base[name]) return [name, theirs[name]];
-    if (!sets.includes(name)) return [name, mine[name]];
-    const removed = new Set(without(base[name], mine[name]));
-    const kept = wordsOf(theirs[name]).filter((word) => !removed.has(word));
-    return [name, [...new Set([...kept, ...without(mine[name], base[name])])].sort().join("\n")];
+function nextEdit(stored, mine, earlier = { base: "", mine: "" }) {
+  const added = new Set(without(earlier.mine, earlier.base));
+  const own = wordsOf(mine).filter((word) => added.has(word));
+  return { base: without(stored, own.join("\n")).join("\n"), mine };
+}
+
+/**
+ * Applies the user's edits to `theirs`.
+ * @template {Form} F @param {Map<string, Edit>} edits @param {F} theirs @param {(keyof F)[]} sets
+ */
+function merge(edits, theirs, sets = []) {
+  const merged = [...edits].map(([name, { base, mine }]) => {
+    if (!sets.includes(name)) return [name, mine];
+    const kept = without(theirs[name], without(base, mine).join("\n"));
+    return [name, [...new Set([...kept, ...without(mine, base)])].sort().join("\n")];
   });
-  return /** @type {F} */ (Object.fromEntries(merged));
+  return { ...theirs, ...Object.fromEntries(merged) };
 }
 
 /** Returns the words of `text` that `other` lacks. @param {string} text @param {string} other */

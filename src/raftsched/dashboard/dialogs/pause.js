@@ -18,6 +18,7 @@ export const openPauseDialog = (name, effect, pause, latestNote) =>
     noun: "reason for the pause",
     verb: "Pause",
     load: async () => [{ note: await latestNote() }],
+    assumed: [{ note: "" }],
     find: ([stored]) => stored,
     formOf: (stored) => ({ note: stored?.note ?? "" }),
     labels: { note: "Reason" },

@@ -1,12 +1,36 @@
 // Stores the current view in the URL's fragment, as in #/jobs/42?day=2026-03-29, so that every view has a link.
+// Browsers ignore a page that changes its URL too often, so a changed query is kept in memory, and the URL follows it.
 
 import { drawNow } from "./redraw.js";
 
 /** @typedef {Record<string, string | undefined>} Query */
 
+// Safari has had the lowest limit: 100 changes in 30 s.
+const WRITE_EVERY_MS = 350;
+
+/** The current view, for as long as the URL's fragment is `written`. Any other fragment comes from a navigation. */
+let view = { hash: "", written: "" };
+let writtenMs = 0;
+let timer = 0;
+
+function currentHash() {
+  if (location.hash !== view.written) view = { hash: location.hash, written: location.hash };
+  return view.hash;
+}
+
+function writeUrl() {
+  if (currentHash() === location.hash) return;
+  history.replaceState(null, "", view.hash);
+  view.written = location.hash;
+  writtenMs = performance.now();
+}
+
+// Before a link is followed, the history needs the view that Back will return to.
+addEventListener("click", writeUrl, { capture: true });
+
 /** @returns {{path: string, query: Query}} */
 export function route() {
-  const [path, ...search] = location.hash.replace(/^#\/?/, "").split("?");
+  const [path, ...search] = currentHash().replace(/^#\/?/, "").split("?");
   return { path, query: Object.fromEntries(new URLSearchParams(search.join("?"))) };
 }
 
@@ -36,12 +60,15 @@ export function hrefWith(changes) {
  * @param {Query} changes
  */
 export function updateQuery(changes) {
-  history.replaceState(null, "", hrefWith(changes));
+  view = { hash: hrefWith(changes), written: location.hash };
+  clearTimeout(timer);
+  timer = setTimeout(writeUrl, writtenMs + WRITE_EVERY_MS - performance.now());
   drawNow();
 }
 
 /** @param {string} path @param {Query} [query] */
 export function navigate(path, query) {
+  writeUrl();
   location.hash = href(path, query);
 }
 

@@ -11,7 +11,7 @@ import { isPhone } from "../lib/screen.js";
 import { duration, ms } from "../lib/time.js";
 import { commandOf } from "../panels/command.js";
 import { visible } from "../ui/data.js";
-import { chip, exactFilter, filters } from "../ui/filters.js";
+import { chip, exactFilter, filters, pairFilter } from "../ui/filters.js";
 import { findsHostJobs, isLevelKnown } from "../ui/job-search.js";
 import { empty, heading, link, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded, searchState } from "../ui/loaded.js";
@@ -70,7 +70,7 @@ export function hostsPage() {
     filters(
       exactFilter("name", "Declared as: backup"),
       exactFilter("host"),
-      exactFilter("label", "Label: team=billing"),
+      pairFilter("label", "Label: team=billing"),
       exactFilter("namespace"),
       chip("handler"),
     ),

@@ -5,7 +5,7 @@ import { asProblem } from "../api/client.js";
 import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { redraw } from "../lib/redraw.js";
+import { drawNow, redraw } from "../lib/redraw.js";
 import { notice, prose } from "./layout.js";
 import { showToast } from "./toast.js";
 
@@ -25,14 +25,16 @@ let current;
 let openedCount = 0;
 
 /**
- * Opens a dialog, and returns a signal that aborts when the dialog closes.
+ * Opens a dialog, and returns a signal that aborts when the dialog closes. Call it before awaiting anything: the user
+ * could open another dialog meanwhile, which this one would replace.
  * @param {DialogOptions} options
  */
 export function openDialog(options) {
   current?.closed.abort();
   current = { ...options, key: ++openedCount, closed: new AbortController() };
-  redraw();
-  return current.closed.signal;
+  const { signal } = current.closed;
+  drawNow();
+  return signal;
 }
 
 export function closeDialog() {

@@ -1,9 +1,10 @@
-// The controls that filter a list. Their values are stored in the URL's query parameters, and nowhere else: each
-// keystroke updates the URL and draws the page. So a control never shows a value that the page's buttons lack.
+// The controls that filter a list. Their values are stored in the route's query, and nowhere else: each
+// keystroke updates the query and draws the page. So a control never shows a value that the page's buttons lack.
 
 import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
+import { redraw } from "../lib/redraw.js";
 import { hrefWith, route, updateQuery } from "../lib/route.js";
 import { HOUR_MS, iso, MINUTE_MS, now } from "../lib/time.js";
 import { control } from "./fields.js";
@@ -50,6 +51,19 @@ export function chosen(name, choices) {
 export function exactFilter(name, placeholder = words(name)) {
   if (name === "namespace" && ownNamespace()) return undefined;
   return filter(words(name), name, { placeholder });
+}
+
+/**
+ * Returns an input for a name and a value, such as id=42.
+ * @param {string} name @param {string} placeholder
+ */
+export const pairFilter = (name, placeholder) =>
+  filter(words(name), name, { placeholder, "data-pair": true, onfocus: redraw, onblur: redraw });
+
+/** Whether the focus is in a `pairFilter` whose name or value is still missing. */
+export function isTypingPair() {
+  const input = document.activeElement;
+  return input instanceof HTMLInputElement && !!input.dataset.pair && /^([^=]+=?|=.*)$/.test(input.value.trim());
 }
 
 const PERIODS = {

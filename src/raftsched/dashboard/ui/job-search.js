@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { visible } from "./data.js";
-import { exactFilter, filter } from "./filters.js";
+import { filter, pairFilter } from "./filters.js";
 
 // The cluster levels from which bulk actions can match workflow steps, and handlers, keys and payloads. Below such a
 // level, lists do not match these either, so that a list shows exactly the items that its bulk actions affect. Nor do
@@ -39,7 +39,7 @@ export function jobSearch(name = "q") {
     "aria-keyshortcuts": "/",
   });
   const hasExact = level() >= ARGUMENT_LEVEL || !!route().query.argument;
-  return [hasExact && exactFilter("argument", "Exactly: id=42"), part];
+  return [hasExact && pairFilter("argument", "Exactly: id=42"), part];
 }
 
 /** Returns the part of a text that the user has typed into `jobSearch`. */

@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { hrefWith, route } from "../lib/route.js";
 import { clock } from "../lib/time.js";
+import { isTypingPair } from "./filters.js";
 import { empty, FORBIDDEN, heading, notice, prose } from "./layout.js";
 
 /** @import {Reading} from "../api/readings.js" */
@@ -21,6 +22,12 @@ export function loaded({ data, problem, forbidden, pages }, show) {
   // The styles dim what follows this marker: the response to an earlier filter.
   const outdated = data && pages === 0 && h("span.outdated", { hidden: true });
   if (!problem) return [outdated, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
+  if ([400, 422].includes(problem.status) && isTypingPair())
+    return [
+      h("p.muted", { role: "status" }, "Type a name and a value, as in name=value."),
+      outdated,
+      data && show(data),
+    ];
   const retry = h("button", { type: "button", onclick: () => reload() }, "Try again");
   const mayBeTransient = ![400, 404, 422].includes(problem.status);
   const message = notice(
