@@ -131,7 +131,8 @@ class JobListing:
             for run in recent_runs(view, record, self._request.recent_runs):
                 waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
-            if found := unsuccessful_run(view, job_id, record.row.last_execution):
+            may_overlap = job.overlap == job_pb2.OVERLAP_POLICY_ALLOW
+            if found := unsuccessful_run(view, job_id, record.row.last_execution, may_overlap=may_overlap):
                 job.unsuccessful_run.CopyFrom(run_message(found, waiting_of(view, *found)))
         return job
 

@@ -160,10 +160,10 @@ def streak_of(view: View, job: FailingJob) -> Streak:
     return Streak(executions, since_ms, is_partial=False)
 
 
-def unsuccessful_run(view: View, job: int, newest: int) -> Found | None:
+def unsuccessful_run(view: View, job: int, newest: int, *, may_overlap: bool) -> Found | None:
     """Returns the job's newest execution that has failed an attempt or was cancelled, unless it has succeeded since.
 
-    `newest` is the job's newest execution. Runs may overlap, so a success makes up only for the failures before its
+    `newest` is the job's newest execution. If runs `may_overlap`, a success makes up only for the failures before its
     end. A replay or a backfill is about an earlier tick: its success does not make up for a later tick, its failure
     does not count if a later tick has succeeded, and its cancel never counts.
     """
@@ -182,8 +182,10 @@ def unsuccessful_run(view: View, job: int, newest: int) -> Found | None:
             succeeded_tick_ms = max(succeeded_tick_ms, tick_ms)
             if is_of_earlier_tick:
                 made_up_ms = max(made_up_ms, tick_ms)
-            else:
+            elif may_overlap:
                 success_end_ms = max(success_end_ms, change_ms(execution_row))
+            else:
+                break
             continue
         if status == ExecutionState.CANCELLED:
             counts = not is_of_earlier_tick and success_end_ms < 0
