@@ -363,15 +363,19 @@ def fork() -> int:
 def check_forks(check: Callable[[Callable[[], int]], None]) -> None:
     """Lets `check` refuse each later fork by raising, which a fork hook cannot. Its argument is the unchecked fork.
 
-    That covers `os.fork`, and the arguments with which `subprocess` uses fork() instead of vfork(). Only Linux checks.
+    That covers `os.fork`, `os.forkpty`, and the arguments with which `subprocess` uses fork() instead of vfork(). Only
+    Linux checks.
     """
     if sys.platform == "linux":
         unchecked, start = os.fork, subprocess.Popen.__init__
 
-        @functools.wraps(unchecked)
-        def checked_fork() -> int:
-            check(unchecked)
-            return unchecked()
+        def checked(fork: Callable[[], Any]) -> Callable[[], Any]:
+            @functools.wraps(fork)
+            def checked_fork() -> Any:
+                check(unchecked)
+                return fork()
+
+            return checked_fork
 
         @functools.wraps(start)
         def checked_start(process: "subprocess.Popen[Any]", /, *arguments: Any, **options: Any) -> None:
@@ -379,7 +383,7 @@ def check_forks(check: Callable[[Callable[[], int]], None]) -> None:
                 check(unchecked)
             start(process, *arguments, **options)
 
-        os.fork = checked_fork
+        os.fork, os.forkpty = checked(os.fork), checked(os.forkpty)
         subprocess.Popen.__init__ = checked_start  # type: ignore[method-assign,assignment]
 
 

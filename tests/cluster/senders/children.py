@@ -10,6 +10,8 @@ from raftsched import App, ForkedWhileOpen, SyncClient
 
 _DEADLINE_S = 30
 _fork = multiprocessing.get_context("fork")
+# They stay open, because closing a terminal sends its child SIGHUP.
+_terminals: list[int] = []
 
 app = App()
 
@@ -24,8 +26,15 @@ def threads() -> int:
     return len(os.listdir("/proc/self/task"))
 
 
-def _in_fork(function: Callable[[], int]) -> int:
-    if not (child := os.fork()):
+def _fork_with_terminal() -> int:
+    child, terminal = os.forkpty()
+    if child:
+        _terminals.append(terminal)
+    return child
+
+
+def _in_fork(function: Callable[[], int], fork: Callable[[], int] | None = None) -> int:
+    if not (child := (fork or os.fork)()):
         code = 100
         try:
             code = function()
@@ -64,6 +73,7 @@ def _open_client() -> int:
 # Each returns 1 if all is well.
 WAYS: dict[str, Callable[[], int]] = {
     "fork": lambda: _in_fork(threads),
+    "forkpty": lambda: _in_fork(threads, _fork_with_terminal),
     "executor": _in_executor,
     "pool": _in_pool,
     "preexec_fn": _before_exec,
