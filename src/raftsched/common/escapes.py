@@ -5,12 +5,14 @@ import io
 import json
 import re
 import sys
+import textwrap
 import traceback
 from types import TracebackType
 
 # These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
 # and surrogates cannot be encoded.
 _UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+_INDENT = "    "
 
 
 def escape_controls(text: str) -> str:
@@ -20,14 +22,20 @@ def escape_controls(text: str) -> str:
 
 def escape_log_text(text: str) -> str:
     """Like `escape_controls`, and indents the lines after the first, so that none looks like the start of a record."""
-    return re.sub(r"\n(?=\S)", "\n    ", escape_controls(text))
+    return re.sub(r"\n(?=\S)", f"\n{_INDENT}", escape_controls(text))
 
 
 def escaped_traceback(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> str:
     """Formats an exception for a log. Python's own lines keep their form, by which log collectors recognize them."""
-    parts = traceback.format_exception(kind, error, trace)
+    whole = traceback.TracebackException(kind, error, trace, compact=True)
+    chained: traceback.TracebackException | None = whole
+    while chained:
+        if isinstance(notes := getattr(chained, "__notes__", None), list):
+            vars(chained)["__notes__"] = [textwrap.indent(str(note), _INDENT) for note in notes]
+        chained = chained.__cause__ or chained.__context__
     # The sentence between two chained exceptions is a part that begins with an empty line.
-    return "".join(part if part.startswith("\n") else escape_log_text(part) for part in parts).removesuffix("\n")
+    parts = (part if part.startswith("\n") else escape_log_text(part) for part in whole.format())
+    return "".join(parts).removesuffix("\n")
 
 
 def escape_json_controls(document: str) -> str:

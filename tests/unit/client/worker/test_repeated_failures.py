@@ -55,7 +55,8 @@ async def test_an_error_can_neither_command_the_terminal_nor_forge_a_record(
 
         @worker.handler("send")
         async def send(_context: Context, payload: bytes) -> None:
-            raise (PlainFailure if is_plain else ValueError)(payload.decode()) from OSError(payload.decode())
+            (cause := OSError(payload.decode())).add_note(f"a note\n\n {payload.decode()}")
+            raise (PlainFailure if is_plain else ValueError)(payload.decode()) from cause
 
         entries = cluster.add("send", 2, payload="\x1b[2J\rno such user\nERROR forged \x9b\u202e".encode())
         async with serving(worker):
