@@ -18,6 +18,8 @@ from tests.waiting import until
 
 PAGE = 4_096
 VICTIM = 2
+# An ordinary read may find a flipped bit at any time after the start.
+_DECIDED = (cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_DIVERGED)
 # Jobs that are due this far ahead do not run during a test, so a corrupted row is not rewritten.
 LATER_MS = 3_600_000
 
@@ -48,13 +50,13 @@ def verify(cluster: Cluster, exit_code: int | None = 0) -> dict[int, dict[str, A
 
 
 def start_or_stop(cluster: Cluster, number: int) -> bool:
-    """Starts the node, and returns whether it serves. If it exits instead, its log must name the repair command."""
+    """Starts the node, and returns whether it runs. If it exits instead, its log must name the repair command."""
     node = cluster.nodes[number]
     node.start()
 
     def decided() -> bool:
         status = cluster.status(number)
-        serves = status is not None and status.health == cluster_pb2.NODE_HEALTH_SERVING
+        serves = status is not None and status.health in _DECIDED
         return not node.alive or serves
 
     until(decided, f"node {number} serves or has stopped")
@@ -104,7 +106,9 @@ def test_flipped_bits_are_found_or_do_nothing_and_are_repaired_by_one_command(fi
             if outcome == "SAME":
                 assert len({verdict["content_hash"] for verdict in verdicts.values()}) == 1
             else:
-                assert outcome in ("DIFFERS", "DAMAGED")
+                # An ordinary read may have found the bit before the verification began.
+                was_read = outcome == "DIVERGED" and "fails its checksum" in filled.nodes[VICTIM].tail()
+                assert was_read or outcome in ("DIFFERS", "DAMAGED")
                 status = filled.status(VICTIM)
                 assert status is not None
                 assert status.health == cluster_pb2.NODE_HEALTH_DIVERGED
