@@ -219,7 +219,7 @@ GENERAL_MUTANTS = (
         "both lead term",
         ("disks", "crashes", "partitions"),
         every_s=(0.3, 1.5),
-        first_seed=7,
+        first_seed=27,
     ),
     Mutant(
         "no fencing",
