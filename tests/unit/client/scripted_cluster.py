@@ -44,8 +44,6 @@ class Entry:
     started: bool = False
     # The number of consecutive heartbeats that omitted the execution's lease.
     unlisted: int = 0
-    # The stream that carries the lease, until a heartbeat lists it. While that stream is open, the lease is on its way.
-    carrier: "Connection | None" = None
 
 
 class Connection:
@@ -280,7 +278,7 @@ class ScriptedCluster:
         indexes = []
         for entry in entries:
             entry.state, entry.token, entry.session = "LEASED", token, connection.session
-            entry.unlisted, entry.carrier = 0, connection
+            entry.unlisted = 0
             self._ready.pop(entry.id, None)
             kind = entry.kind
             if batch.tenants:
@@ -417,10 +415,7 @@ class ScriptedCluster:
         held = set(tokens)
         leased = [entry for entry in self.entries.values() if entry.session == session]
         for entry in leased:
-            if entry.token in held:
-                entry.unlisted, entry.carrier = 0, None
-            elif entry.carrier not in self.connections:
-                entry.unlisted += 1
+            entry.unlisted = 0 if entry.token in held else entry.unlisted + 1
         self._requeue(entry for entry in leased if entry.unlisted >= UNLISTED_HEARTBEATS)
 
     def _entries_of(self, executions: Iterable[int]) -> list[Entry]:

@@ -11,7 +11,13 @@ from raftsched.client.messages.failure_reports import PlainFailure, describe
 from raftsched.client.worker import logs, runners
 from raftsched.client.worker.logs import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter, console_handler
 from raftsched.common.logs import event_formatter
+from raftsched.model.limits import HOUR_MS
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+
+
+def timeless_cluster() -> ScriptedCluster:
+    """Has no heartbeats during a test, so it never takes a slow lease back, which would repeat a failure."""
+    return ScriptedCluster(ttl_ms=4 * HOUR_MS, heartbeat_ms=HOUR_MS)
 
 
 @pytest.mark.parametrize(("level", "in_full"), [(logging.INFO, MAX_PER_KIND), (logging.DEBUG, 50)])
@@ -20,7 +26,7 @@ async def test_the_log_summarizes_repeats_and_still_shows_a_different_error(
 ) -> None:
     monkeypatch.setattr(logs, "PERIOD_S", 3_600)
     caplog.set_level(level, runners.logger.name)
-    async with ScriptedCluster() as cluster:
+    async with timeless_cluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
 
         @worker.handler("send")
@@ -50,7 +56,7 @@ async def test_an_error_can_neither_command_the_terminal_nor_forge_a_record(
 ) -> None:
     monkeypatch.setattr(logs, "MAX_PER_KIND", 1)
     monkeypatch.setattr(caplog.handler, "formatter", formatter)
-    async with ScriptedCluster() as cluster:
+    async with timeless_cluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
 
         @worker.handler("send")
