@@ -225,6 +225,8 @@ FINISHED_SLEEPS = 8  # A sleep that is over is DONE in the journal, so that a re
 STEPS_RETRIED_NOW = 8  # A retry on request also ends the pause before a step's next try.
 LARGE_STEPS = 8  # A step's result may have 1 MiB.
 
+LIVING_CIRCUITS = 9  # A parent that fails after its worker has left counts against no worker.
+
 
 def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""

@@ -18,6 +18,7 @@ from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
 from raftsched.state.rules import search_texts
 from raftsched.state.rules.children import journal
+from raftsched.state.rules.circuits import of_workers
 from raftsched.state.rules.executions import namespace_lanes
 from raftsched.state.rules.job_keys import outdating
 from raftsched.state.rules.metrics import stored_counts
@@ -122,4 +123,5 @@ _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_5: (journal.begin_level, outdating.begin_level, compaction.begin_level),
     levels.LEVEL_6: (search_texts.begin_level, _note_last_execution),
     levels.LEVEL_8: (rerouting.begin_level,),
+    levels.LEVEL_9: (of_workers.begin_level,),
 }

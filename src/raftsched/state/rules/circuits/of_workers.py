@@ -19,6 +19,7 @@ from heapq import nsmallest
 
 import numpy as np
 
+from raftsched.model import levels
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
@@ -52,6 +53,9 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, attempts: Sequen
     outweighed = _outweighed(context, ended)
     changed, failed_in_pools = dict[tuple[int, HandlerPool], Circuit](), dict[HandlerPool, set[int]]()
     for at, attempt in enumerate(attempts):
+        # A parent that has returned fails with its last child, when its worker may be gone.
+        if sessions[at] not in context.sessions and context.level >= levels.LIVING_CIRCUITS:
+            continue
         circuit = changed.get(place := (sessions[at], pools[at])) or workers.all.get(*place)
         if circuit and circuit.opened_ms:
             circuit.proofs += not circuit.awaited_successes and attempt.job not in circuit.jobs
@@ -114,6 +118,12 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
 def remove(context: ApplyContext, places: Sequence[tuple[int, HandlerPool]]) -> None:
     for place in sorted(places):
         context.worker_circuits.put(*place, None)
+
+
+def begin_level(context: ApplyContext) -> None:
+    """Removes the circuits that earlier levels have kept for ended sessions."""
+    by_session = context.worker_circuits.all.by_session
+    remove(context, [(ended, pool) for ended in by_session.keys() - context.sessions for pool in by_session[ended]])
 
 
 def take_probe(

@@ -3,11 +3,13 @@
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.state.queries.executions import get_execution, get_result
 from raftsched.store.executions import families
+from raftsched.store.queues import circuit_rows
 from tests.unit.state.support.machines import DEAD_LETTER, SNOOZED, SUCCEEDED, Node, ack_command
-from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.parents import CHILDREN, Parent
 
 
 def test_the_result_is_kept_until_the_last_child_has_ended(node: Node) -> None:
@@ -42,6 +44,24 @@ def test_a_failure_that_no_wait_has_shown_fails_the_parent(node: Node, returns_f
     assert record.failure is not None
     assert (parent.state, record.row.error) == (DEAD_LETTER, "1 of 2 children failed")
     assert record.failure.error_class == CHILD_FAILED_CLASS
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_8, levels.HIGHEST])
+def test_a_parent_that_fails_after_its_worker_has_left_leaves_no_circuit(node: Node, node_level: int) -> None:
+    parent = Parent(node)
+    parent.spawn(1)
+    parent.finish()
+    node.do(command_pb2.CloseSession(session=(left := parent.session)))
+    parent.session = node.open_session(CHILDREN)
+    parent.run_children(1, fail=True)
+    assert parent.state == DEAD_LETTER
+
+    def sessions() -> set[int]:
+        return {session for session, _, _ in circuit_rows.read_of_workers(node.machine.view())}
+
+    assert (left in sessions()) == (node_level == levels.LEVEL_8)
+    node.do(command_pb2.SetLevel(level=levels.LEVEL_9, release="2.0.0"))
+    assert sessions() == {parent.session}
 
 
 @pytest.mark.suite("long")
