@@ -177,7 +177,7 @@ def unsuccessful_run(view: View, job: int, newest: int, *, may_overlap: bool) ->
                 break
             continue
         status, tick_ms = execution_row[rows.EXECUTION_STATUS], _tick_ms(execution_row)
-        is_of_earlier_tick = rows.cause_of(execution_row) in (EXECUTION_CAUSE_REPLAY, EXECUTION_CAUSE_BACKFILL)
+        is_of_earlier_tick = _repeats_tick(execution_row)
         if status == ExecutionState.SUCCEEDED:
             succeeded_tick_ms = max(succeeded_tick_ms, tick_ms)
             if is_of_earlier_tick:
@@ -230,13 +230,18 @@ def _has_recovered(view: View, job: int, job_row: bytes, failed: Found) -> bool:
         if execution_row is None:
             return True
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
-            if change_ms(execution_row) >= failed_ms:
+            is_of_earlier_tick = _repeats_tick(execution_row) and _tick_ms(execution_row) < _tick_ms(failed[1])
+            if change_ms(execution_row) >= failed_ms and not is_of_earlier_tick:
                 return True
             continue
         others += error_of(execution_row) != SILENT_EXIT
         if others == _RECOVERY_LINKS:
             return True
     return False
+
+
+def _repeats_tick(execution_row: bytes) -> bool:
+    return rows.cause_of(execution_row) in (EXECUTION_CAUSE_REPLAY, EXECUTION_CAUSE_BACKFILL)
 
 
 def _tick_ms(execution_row: bytes) -> int:

@@ -87,6 +87,15 @@ async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(harn
     assert await problems(harness) == []
 
 
+async def test_the_replay_of_an_older_tick_does_not_hide_the_latest_failure(harness: Harness) -> None:
+    await harness.create(name="nightly", every=HOUR)
+    harness.core.fail(older := harness.lease_after(hours=1))
+    harness.core.fail(harness.lease_after(hours=1))
+    await harness.client.replay(list(older.executions))
+    harness.core.succeed(harness.lease_after(seconds=1))
+    assert len(await summaries(harness, "FAILING")) == 1
+
+
 async def test_a_retry_is_a_problem_until_it_succeeds(harness: Harness) -> None:
     job = await harness.create(retry=RetryPolicy(max_attempts=3))
     harness.core.fail(harness.lease_after(seconds=0), permanent=False)
