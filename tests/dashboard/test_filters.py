@@ -161,6 +161,16 @@ def test_spaces_are_dropped_around_a_name_but_not_inside(visitor: Visitor, shop:
     expect(visitor.row("")).to_have_text([re.compile(name)])
 
 
+@on_a_desktop
+def test_a_space_at_the_end_of_an_error_counts(visitor: Visitor, shop: Shop, name: str) -> None:
+    for number in (1, 12):
+        shop.dead_letter(f"{name}-{number}", f"{name}: shard {number} is down")
+    visitor.open(shop.url, "failures")
+    visitor.type("Error contains", f"{name}: shard 1 ")
+    visitor.press("Discard all")
+    visitor.sees("Found 1 ", within=visitor.dialog)
+
+
 @pytest.mark.parametrize("screen", ["phone"])
 def test_a_group_has_large_buttons_and_keeps_the_error_filter(visitor: Visitor, shop: Shop, name: str) -> None:
     runs = [shop.dead_letter(f"{name}-{number}", f"{name}: mailbox {number} is full") for number in (11, 12)]

@@ -48,6 +48,81 @@ def test_cancel_asks_again_about_other_jobs(visitor: Visitor, shop: Shop, name: 
     assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == ["SCHEDULED", "CANCELLED", "CANCELLED"]
 
 
+def test_a_growing_set_can_be_confirmed(visitor: Visitor, shop: Shop, name: str) -> None:
+    jobs = [shop.job(f"{name}-{number}", labels={"set": name}, run_at=from_now(days=9)) for number in range(3)]
+    shop.call("POST", f"jobs/{jobs[0]}:pause")
+    visitor.open(shop.url, f"jobs?status=PAUSED&label=set%3D{name}")
+    visitor.press("Cancel")
+    visitor.sees("Found 1 job", within=visitor.dialog)
+    shop.call("POST", f"jobs/{jobs[1]}:pause")
+    visitor.press("Cancel them", visitor.dialog)
+    visitor.dialog.get_by_label("If more match").select_option("Cancel those too")
+    shop.call("POST", f"jobs/{jobs[2]}:pause")
+    visitor.confirm("Cancel them")
+    finish_action(shop)
+    assert {shop.get(f"jobs/{job}")["status"] for job in jobs} == {"CANCELLED"}
+
+
+def test_cancel_takes_an_execution_that_has_tried_again(visitor: Visitor, shop: Shop, name: str) -> None:
+    retry = {"initial_backoff": "3600s"}
+    job = shop.job(name, "mail.send", queue="mail", payload={"bounce": name}, max_attempts=3, retry=retry)
+    run = shop.run_of(job, "FAILED")
+    visitor.open(shop.url, f"runs?q={name}&status=retrying")
+    visitor.press("Cancel all that match")
+    visitor.sees("Found 1 unfinished execution", within=visitor.dialog)
+    shop.call("POST", f"executions/{run}:retry")
+    until(lambda: [*map(shop.get(f"executions/{run}").get, ("attempt", "status"))] == [2, "FAILED"], "it fails again")
+    visitor.confirm("Cancel them")
+    finish_action(shop)
+    assert shop.get(f"executions/{run}")["status"] == "CANCELLED"
+
+
+def test_days_that_equal_another_calendars_stay(visitor: Visitor, shop: Shop, name: str) -> None:
+    days = ["2040-01-01", "2040-01-06", "2040-12-25"]
+    shop.call("PUT", f"calendars/{name}", dates=days[::2])
+    visitor.open(shop.url, "calendars")
+    visitor.press("Add a calendar")
+    visitor.fill("Name", name)
+    visitor.fill("Days", "\n".join(days))
+    visitor.fill("Name", f"{name}-by")
+    visitor.confirm("Save")
+    assert shop.get(f"calendars/{name}-by")["dates"] == days
+
+    visitor.press("Add a calendar")
+    visitor.fill("Name", name)
+    expect(visitor.dialog.get_by_label("Days")).to_have_value("\n".join(days[::2]))
+    visitor.fill("Days", "\n".join([*days[::2], "2040-07-14"]))
+    shop.call("PUT", f"calendars/{name}-by", dates=days[1:2])
+    for ending in ("-b", "-by"):
+        visitor.fill("Name", name + ending)
+    visitor.press("Save", visitor.dialog)
+    visitor.sees("Nothing was saved", within=visitor.dialog)
+    visitor.confirm("Save")
+    assert shop.get(f"calendars/{name}-by")["dates"] == ["2040-01-06", "2040-07-14"]
+
+
+def test_an_undone_edit_reverts_nothing(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.call("PUT", path := f"limits/QUEUE/{name}", concurrency=4, rate_per_s=2)
+    visitor.open(shop.url, "limits")
+    visitor.press(f"Edit the limit on {name}")
+    for label, value in [
+        ("Executions per second", "3"),
+        ("Executions per second", "2"),
+        ("Concurrent executions", "5"),
+    ]:
+        visitor.fill(label, value)
+    shop.call("PUT", path, concurrency=4, rate_per_s=9)
+    visitor.press("Save", visitor.dialog)
+    visitor.sees("Nothing was saved", within=visitor.dialog)
+    visitor.confirm("Save")
+
+    visitor.press("Set a limit")
+    for label, value in [("Executions per second", "3"), ("Executions per second", ""), ("Name", name)]:
+        visitor.fill(label, value)
+    expect(visitor.dialog.get_by_label("Executions per second")).to_have_value("9")
+    expect(visitor.dialog.get_by_label("Concurrent executions")).to_have_value("5")
+
+
 def test_an_editor_opens_before_it_loads(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.call("PUT", f"limits/QUEUE/{name}", concurrency=4)
     held = list[Route]()

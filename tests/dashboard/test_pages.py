@@ -154,6 +154,9 @@ def test_a_list_refreshes_and_keeps_focus_and_selection(visitor: Visitor, shop: 
     assert visitor.page.evaluate("getSelection().toString()") == f"{name}-49"
     visitor.main.get_by_role("link", name="Next page").click()
     expect(visitor.row("")).to_have_text([re.compile(f"{name}-00")])
+    visitor.main.get_by_label("Namespace").focus()
+    visitor.page.keyboard.type("default")
+    expect(visitor.main.get_by_label("Namespace")).to_have_value("default")
 
 
 @pytest.mark.parametrize("screen", ["desktop"])

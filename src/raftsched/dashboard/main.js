@@ -15,9 +15,8 @@ import { closeDialog } from "./ui/dialog.js";
 import { dismissToast } from "./ui/toast.js";
 
 const SEARCH = 'input[type="search"]';
-const place = () => `${route().path} ${route().query.cursor}`;
 
-let drawnPlace = place();
+let drawn = route();
 let wantsSearch = false;
 
 /**
@@ -48,11 +47,14 @@ function draw() {
   render(document.body, [view()]);
   dropUnused();
   document.title = `${document.querySelector("h1")?.textContent} · raftsched`;
-  if (place() !== drawnPlace) {
-    drawnPlace = place();
+  const { path, query } = route();
+  // Typing into a filter leads back to the first page, and goes on there.
+  const hasPaged = query.cursor !== drawn.query.cursor && !document.activeElement?.matches("input, select");
+  if (path !== drawn.path || hasPaged) {
     scrollTo(0, 0);
     document.querySelector("main")?.focus({ preventScroll: true });
   }
+  drawn = { path, query };
   if (wantsSearch) /** @type {HTMLElement | null} */ (document.querySelector(SEARCH))?.focus();
   wantsSearch = false;
 }

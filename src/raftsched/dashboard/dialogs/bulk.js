@@ -1,7 +1,7 @@
 // The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
-// Items that are created after the count are not affected, nor are executions that change after it. Jobs have no such
-// bound, so an action that cannot be undone counts again before it starts, and asks again if it finds more. The user
-// cannot confirm before the list behind the dialog shows the same filter.
+// Items that are created after the count are not affected, nor are later dead letters. Other items may begin to match,
+// so an action that cannot be undone counts again before it starts, and asks again if it finds more. The user cannot
+// confirm before the list behind the dialog shows the same filter.
 
 import { change } from "../api/change.js";
 import { asProblem, call, Problem } from "../api/client.js";
@@ -97,9 +97,12 @@ export function bulkAction(label, kind, listed, about) {
 /** @param {keyof typeof KINDS} kind @param {Listed} listed @param {string} [about] */
 async function openBulkDialog(kind, { list, ...selection }, about) {
   const { verb, noun, effect, final } = KINDS[kind];
-  const executions = selection.executions && { ...selection.executions, until: iso(now()) };
+  // An unfinished execution changes with every attempt, so a time would not pin it.
+  const pinned = kind === "CANCEL_EXECUTIONS" ? {} : { until: iso(now()) };
+  const executions = selection.executions && { ...selection.executions, ...pinned };
   const request = { kind, jobs: selection.jobs, executions, all: true };
-  const form = { note: "", start: "", count: "" };
+  const form = { note: "", start: "", count: "", later: "" };
+  let hasGrown = false;
   const wanted = selection.jobs ?? selection.executions;
   const settings = () => ({
     note: form.note,
@@ -140,6 +143,8 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
         inputmode: "numeric",
         hint: "To take only one value, use the field “Exactly” above the list.",
       }),
+    hasGrown &&
+      field("If more match", form, "later", { choices: { "": "Ask me again", include: `${verb} those too` } }),
     kind === "PAUSE_JOBS" && noteField(form),
     kind === "REPLAY_DEAD_LETTERS" &&
       field("How to replay", form, "start", { choices: STARTS, hint: STARTS_HINTS[form.start] }),
@@ -153,7 +158,7 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     body,
     ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     async submit() {
-      if (final) await countAgain();
+      if (final && !form.later) await countAgain();
       await change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs);
     },
   });
@@ -166,7 +171,7 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     if (signal.aborted) throw new Problem(409, "Nothing was changed, because the dialog was closed during the count.");
     if (latest.problem) throw latest.problem;
     if (!exceeds(latest, counted)) return;
-    counted = latest;
+    [counted, hasGrown] = [latest, true];
     throw new Problem(
       409,
       `Nothing was changed, because other ${noun}s match now. Check the count, and confirm again.`,

@@ -51,10 +51,13 @@ export async function openEditor(editor) {
   const values = formOf(seen);
   /** @type {Map<string, Edit>} */
   const edits = new Map();
-  // Each field that gets input keeps it, whichever stored values are shown later.
+  // Each field that gets input keeps it, whichever stored values are shown later, unless the user undoes it. While the
+  // name can change, a value that equals the stored one may be meant for another name.
   const form = new Proxy(values, {
     set(_, /** @type {string} */ name, mine) {
-      edits.set(name, nextEdit(formOf(seen)[name], mine, edits.get(name)));
+      const stored = formOf(seen)[name];
+      if (mine === stored && (opened || !mine)) edits.delete(name);
+      else edits.set(name, nextEdit(stored, mine, edits.get(name)));
       return Reflect.set(values, name, mine);
     },
   });
@@ -70,7 +73,7 @@ export async function openEditor(editor) {
 
   /** @param {T | undefined} stored */
   function show(stored) {
-    Object.assign(values, merge(edits, formOf(stored), sets));
+    Object.assign(values, merge(edits, formOf(stored), stored && sets));
     seen = stored;
   }
   function body() {

@@ -66,7 +66,7 @@ export function failuresPage() {
     }),
     filters(
       jobSearch(JOB),
-      filter("Error contains", "q"),
+      filter("Error contains", "q", { verbatim: true }),
       period(),
       exactFilter("handler"),
       exactFilter("queue"),

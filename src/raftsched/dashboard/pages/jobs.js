@@ -6,7 +6,7 @@ import { may, ownNamespace } from "../api/rights.js";
 import { SMALL_RIBBON_CELLS, smallRibbon } from "../charts/small-ribbon.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, words } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
@@ -134,6 +134,9 @@ function shownRun({ unsuccessful_run: run, last_run }) {
 }
 
 /** @param {Api.Job} job */
+const hasNewerRun = ({ unsuccessful_run: run, last_run }) => !!run && run.execution_id !== last_run?.execution_id;
+
+/** @param {Api.Job} job */
 function briefStatus(job) {
   const run = shownRun(job);
   return badge(run && hasPlainStatus(job) ? runStatus(run) : job.status);
@@ -173,7 +176,11 @@ function jobTable(jobs) {
     ],
     ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],
     ["Recent", ({ recent_runs }) => smallRibbon(recent_runs)],
-    ["Last run", (job) => lastRun(shownRun(job))],
+    [
+      "Last run",
+      (job) =>
+        twoLines(lastRun(shownRun(job)), hasNewerRun(job) && `Newest run: ${words(job.last_run?.outcome ?? "")}`),
+    ],
     ["Next run", (job) => (hasPlainStatus(job) ? ago(job.next_run_at) : badge(job.status))],
   ]);
 }

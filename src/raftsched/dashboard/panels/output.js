@@ -77,7 +77,7 @@ function searchableLines(log, fileName) {
     h(
       "div.row",
       {},
-      filter("Search the output", "find", { type: "search" }),
+      filter("Search the output", "find", { type: "search", verbatim: true }),
       h("button", { type: "button", onclick: () => download(log.text, fileName) }, "Download"),
       h("span.muted", { role: "status" }, find && plural(searched.found, "matching line")),
     ),
