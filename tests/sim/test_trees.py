@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.sim.actors import trees
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.mutants import tree_mutants
 from tests.sim.runner import for_trees
@@ -24,7 +25,9 @@ def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
     assert not unseen
 
 
-def test_a_parent_is_replayed_from_a_step_while_nodes_and_workers_crash() -> None:
+def test_a_parent_is_replayed_from_a_step_while_nodes_and_workers_crash(monkeypatch: pytest.MonkeyPatch) -> None:
+    # With retries, hardly any parent becomes a dead letter before it has spawned.
+    monkeypatch.setattr(trees, "MAX_ATTEMPTS", 1)
     settings = replace(SETTINGS, fault_s=12.0, clients=3, workers=1)
     summaries = (simulate(seed, settings=settings).summary for seed in range(1, 200, 8))
     assert any("'replays from a step'" in summary for summary in summaries)

@@ -42,6 +42,7 @@ from tests.sim.world.timeline import MILLISECOND_US, Violation
 
 PARENT = "parent"
 SIGNAL = "paid"
+MAX_ATTEMPTS = 3
 _LEAVES = ("quick", "quick", "quick", "slow", "moody")
 _DEPTH = 2
 _WALK_EVERY_ENTRIES = 8
@@ -67,7 +68,7 @@ def slow_trees() -> Iterator[None]:
 
 
 def draw_job(handler: str, origin: Origin, rng: random.Random) -> job_pb2.Job:
-    retry = {"max_attempts": 3, "initial_backoff": timedelta(milliseconds=200)}
+    retry = {"max_attempts": MAX_ATTEMPTS, "initial_backoff": timedelta(milliseconds=200)}
     delay = timedelta(seconds=rng.choice((0, 0, 0, 1)))
     return job_pb2.Job(handler=handler, payload=origin.payload(), delay=delay, retry=retry)
 
