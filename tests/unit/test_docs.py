@@ -133,6 +133,5 @@ def test_each_release_in_the_changelog_opens_with_changed_behaviour_and_then_up_
         titles = [section.partition("\n")[0] for section in sections]
         assert not re.search(r"^[-*] ", opening, re.MULTILINE), opening
         assert titles == [title for title in order if title in titles], opening
-        # The first release had no existing programs to affect.
-        assert titles[0] == order[0] or release == releases[-1], opening
+        assert titles[0] == order[0], opening
         assert len(re.findall(r"^[-*] ", sections[titles.index("Highlights")], re.MULTILINE)) <= 5, opening
