@@ -49,7 +49,7 @@ class Checkout:
 
     @cached_property
     def version(self) -> str:
-        return output_of(self.python, "-c", "from raftsched.version import VERSION; print(VERSION)").strip()
+        return output_of(self.python, "-c", "import raftsched; print(raftsched.__version__)").strip()
 
     def go_workers(self, program: str = "workers") -> str:
         return go_program(program, self.root / "clients" / "go")

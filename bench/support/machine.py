@@ -12,9 +12,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from raftsched.version import VERSION
-
 from bench.support.measure import percentiles_ms
+from raftsched.common.version import VERSION
 from tests.cluster.processes import ROOT
 
 FLUSHES = 50

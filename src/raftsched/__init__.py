@@ -6,14 +6,9 @@ PYTEST_DONT_REWRITE: without this marker, pytest warns if a program has imported
 plugin.
 """
 
-import sys
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
-
-from raftsched.common.moved import MOVED, MovedModules
-
-sys.meta_path.insert(0, MovedModules())
 
 if TYPE_CHECKING:
     from raftsched.client import *  # noqa: F403
@@ -24,8 +19,6 @@ else:
     def __getattr__(name: str) -> object:
         if name == "__version__":
             return import_module("raftsched.common.version").VERSION
-        if f"{__name__}.{name}" in MOVED:
-            return import_module(f"{__name__}.{name}")
         # `from raftsched import model` calls this function before it imports the submodule, and must not load the SDK.
         may_be_exported = name[:1].isupper() or (
             name.isidentifier() and name[0] != "_" and not find_spec(f"{__name__}.{name}")

@@ -13,11 +13,13 @@ from tests.released.releases import PREVIOUS, THIRD, output_of
 pytestmark = pytest.mark.cluster
 
 # Sends with the given run timeout, then registers the given outbox row. Prints the ids of the jobs.
-# Earlier releases run it too, so it imports by their paths.
 PROGRAM = """
 import json, sys
 from raftsched.client import Worker
-from raftsched.client.stored_jobs import create_each
+try:
+    from raftsched.client.internal.stored_jobs import create_each
+except ImportError:
+    from raftsched.client.stored_jobs import create_each
 
 address, run_timeout, row = sys.argv[1:]
 app = Worker([address])

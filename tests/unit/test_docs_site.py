@@ -32,7 +32,6 @@ def test_the_site_builds_strictly_and_its_search_covers_every_reference(tmp_path
         "raftsched.client.Worker.sender",
     } <= anchors
     assert "raftsched.client.Context.astep" in anchors
-    assert not [anchor for anchor in anchors if anchor.endswith(("_async", "_sync", ".upstream_result"))]
     assert {f"{route.verb} {route.path}" for route in ROUTES} <= titles
     assert {"raftsched token create", "Node settings", "Metrics reference", "Architecture"} <= titles
 

@@ -19,7 +19,6 @@ import pytest
 
 from raftsched.client import Client, Worker
 from raftsched.client.threadless import ThreadlessClient
-from raftsched.common.moved import MOVED
 from tests.unit.pages import is_ours
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -376,15 +375,6 @@ def test_every_directory_of_the_package_is_a_known_layer() -> None:
 def test_only_entry_points_lie_at_the_top_of_the_package_and_of_the_sdk() -> None:
     assert {path.stem for path in PACKAGE.glob("*.py")} == {"__init__", "__main__", "pytest_plugin"}
     assert len(list((PACKAGE / "client").glob("*.py"))) <= 10, "values belong in types/, machinery in a package"
-
-
-def test_the_package_imports_no_module_by_a_released_path() -> None:
-    assert not [
-        f"{relative(path)}:{line} imports {name}"
-        for path in own_python_files("src")
-        for name, line in imports_of(path)
-        if name in MOVED or name.rpartition(".")[0] in MOVED
-    ]
 
 
 def test_no_test_module_is_imported() -> None:

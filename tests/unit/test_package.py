@@ -103,10 +103,6 @@ def test_the_lazy_exports_are_those_that_type_checkers_see() -> None:
     assert sorted(typed) == sorted(client.__all__)
 
 
-def test_client_keeps_its_first_import_path() -> None:
-    assert importlib.import_module("raftsched.client.jobs").Client is client.Client
-
-
 def test_the_sdk_is_loaded_on_first_use(tmp_path: Path) -> None:
     show = "print('raftsched.client' in sys.modules, 'grpc' in sys.modules)"
     steps = ["import sys; from raftsched import __version__, model", "from raftsched import Client", "Client()"]

@@ -15,7 +15,7 @@ lists the dozen names that most applications need. A method blocks, and its twin
 The asyncio `Client` and the blocking `SyncClient` manage jobs and the cluster, and create jobs for any handler.
 
 Import every public name from this package. Values are defined in `types/`, the methods of Client in `calls/`, protobuf
-conversions in `messages/`, and connections in `transport/`. The module paths of earlier releases keep working.
+conversions in `messages/`, and connections in `transport/`.
 """
 
 from importlib import import_module

@@ -17,7 +17,6 @@ from raftsched.client.calls.cluster_calls import ClusterCalls
 from raftsched.client.calls.create_calls import CreateCalls
 from raftsched.client.calls.ensure_calls import EnsureCalls
 from raftsched.client.calls.event_calls import EventCalls
-from raftsched.client.calls.execution_calls import BATCH_REPLAYS as BATCH_REPLAYS  # Released in `client.jobs`.
 from raftsched.client.calls.execution_calls import ExecutionCalls
 from raftsched.client.calls.explain_calls import ExplainCalls
 from raftsched.client.calls.forecast_calls import ForecastCalls

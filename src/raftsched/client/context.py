@@ -668,19 +668,6 @@ class Context:
         if event is not None:
             event.set()
 
-    # The spellings of releases up to 0.5.0.
-    get_key_async = aget_key
-    claim_start_async = aclaim_start
-    spawn_async = aspawn
-    wait_async = await_
-    wait_any_async = await_any
-    patched_async = apatched
-    step_async = astep
-    upstream_result = aget_upstream_result
-    upstream_result_sync = get_upstream_result
-    upstream_value = aget_upstream_value
-    upstream_value_sync = get_upstream_value
-
 
 def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:
     """The reference is weak, so that a run's journal is freed without the garbage collector."""

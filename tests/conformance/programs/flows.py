@@ -82,7 +82,7 @@ class Run:
         context = self._context
         answer = await self._ask(f"{context.payload.decode()} {question} {context.job_id} {context.execution_id}")
         if answer.startswith("drain "):
-            await context.draining.wait_async()
+            await context.draining.await_()
         match answer := answer.removeprefix("drain "):
             case "declined":
                 raise Declined(answer)
@@ -118,23 +118,23 @@ class Run:
             case "sleep":
                 await context.asleep(action["ms"] / 1000)
             case "step":
-                self._note(await context.step_async(name, self._work, body, action["id"]))
+                self._note(await context.astep(name, self._work, body, action["id"]))
             case "spawn":
                 settings = {"queue": context.queue, "retry": RetryPolicy(max_attempts=MAX_ATTEMPTS)}
                 jobs = [JobSpec(context.handler, payload=flow, **settings) for flow in action["names"]]
-                self._children = await context.spawn_async(jobs, key=name)
+                self._children = await context.aspawn(jobs, key=name)
             case "wait":
                 self._note(await self._wait(action))
             case "results":
-                self._note(*[note async for notes in self._children.results_async() for note in notes])
+                self._note(*[note async for notes in self._children.aresults() for note in notes])
             case "cancel":
-                await self._children.cancel_async()
+                await self._children.acancel()
             case "try":
                 await self._try(body, otherwise, (Exception,) if action.get("any") else (*_CAUGHT,))
             case "undo":
                 await self._undo(body, otherwise)
             case "if" | "patch" as verb:
-                holds = self._notes[-1] == name if verb == "if" else await context.patched_async(name)
+                holds = self._notes[-1] == name if verb == "if" else await context.apatched(name)
                 await self.run(body if holds else otherwise)
             case "parallel":
                 await self._in_parallel(body)
@@ -154,10 +154,10 @@ class Run:
     async def _wait(self, action: dict) -> str | None:
         names, options = action.get("names", [None]), {"timeout": action["ms"] / 1000 if "ms" in action else None}
         if len(names) > 1:
-            return "=".join(await self._context.wait_any_async(*names, **options))
+            return "=".join(await self._context.await_any(*names, **options))
         if action.get("allow"):
             options["allow_failures"] = True
-        return await self._context.wait_async(signal=names[0], fail_fast=action.get("fast", False), **options)
+        return await self._context.await_(signal=names[0], fail_fast=action.get("fast", False), **options)
 
     async def _try(self, body: list[dict], otherwise: list[dict], caught: tuple[type[Exception], ...]) -> None:
         try:

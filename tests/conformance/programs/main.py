@@ -134,7 +134,7 @@ async def resume(context: Context, _payload: bytes) -> object:
 
 @handler
 async def follow(context: Context, payload: bytes) -> bytes:
-    return await context.upstream_result(payload.decode()) + b"!"
+    return await context.aget_upstream_result(payload.decode()) + b"!"
 
 
 @handler
@@ -209,7 +209,7 @@ async def long(context: Context, _payload: bytes) -> int:
         return stops
     context.progress(stops)
     try:
-        await context.draining.wait_async()
+        await context.draining.await_()
         say("draining", context.execution_id)
         if order["then"] != "yield":
             await asyncio.Event().wait()
@@ -261,25 +261,25 @@ class FlowRun:
             raise RetryAfter(0)
 
     async def spawn(self, action: dict) -> None:
-        self.children = await self.context.spawn_async(specs_of(action), key=action["name"])
+        self.children = await self.context.aspawn(specs_of(action), key=action["name"])
         self.notes.append(str(len(self.children)))
 
     async def wait(self, action: dict) -> None:
-        await self.context.wait_async(fail_fast="fast" in action)
+        await self.context.await_(fail_fast="fast" in action)
 
     async def signal(self, action: dict) -> None:
         timeout = action["ms"] / 1000 if "ms" in action else None
-        self.notes.append(await self.context.wait_async(signal=action["name"], timeout=timeout))
+        self.notes.append(await self.context.await_(signal=action["name"], timeout=timeout))
 
     async def results(self, _action: dict) -> None:
-        async for notes in self.children.results_async():
+        async for notes in self.children.aresults():
             self.notes += notes
 
     async def failed(self, _action: dict) -> None:
-        self.notes += [f"{child.position} {brief(child.error)}" async for child in await self.children.failed_async()]
+        self.notes += [f"{child.position} {brief(child.error)}" async for child in await self.children.afailed()]
 
     async def cancel(self, _action: dict) -> None:
-        await self.children.cancel_async()
+        await self.children.acancel()
 
     async def step(self, action: dict) -> None:
         async def work() -> str:
@@ -287,7 +287,7 @@ class FlowRun:
             await self.run(action.get("each", []))
             return action["name"]
 
-        self.notes.append(await self.context.step_async(action["name"], work))
+        self.notes.append(await self.context.astep(action["name"], work))
 
     async def send(self, action: dict) -> None:
         async with Client() as client:
@@ -295,7 +295,7 @@ class FlowRun:
 
     async def drain(self, _action: dict) -> None:
         say("effect drain")
-        await self.context.draining.wait_async()
+        await self.context.draining.await_()
 
     async def workflow(self, action: dict) -> None:
         first, second = specs_of(action)

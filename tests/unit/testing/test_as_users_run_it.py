@@ -16,8 +16,7 @@ import sys
 def test_nothing_is_loaded(request):
     assert request.config.pluginmanager.has_plugin("raftsched")
     loaded = {name for name in sys.modules if name.startswith(("raftsched.", "grpc"))}
-    # The package itself needs the table of its moved modules.
-    assert loaded == {"raftsched.pytest_plugin", "raftsched.common", "raftsched.common.moved"}
+    assert loaded == {"raftsched.pytest_plugin"}
 
     import raftsched.common.version
     assert type(raftsched.common.version.__loader__).__name__ == "SourceFileLoader"

@@ -13,7 +13,6 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.types.values import Child
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import child_pb2, job_pb2
 
 R_co = TypeVar("R_co", covariant=True)
@@ -161,11 +160,6 @@ class Children(Generic[R_co]):
         page: child_pb2.ListChildrenResponse = await self._run.ask(calls, request)
         return page
 
-    # The spellings of releases up to 0.5.0.
-    results_async = aresults
-    failed_async = afailed
-    cancel_async = acancel
-
 
 class FailedChildren:
     """The failed children of a spawn. `len` gives their number when `Children.failed` was called.
@@ -194,6 +188,3 @@ class FailedChildren:
         if self._count:
             async for child in self._children._list(calls, failed_only=True):
                 yield from_message(Child, child)
-
-
-keep_released_path(__name__)

@@ -16,7 +16,6 @@ from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result
 from raftsched.client.outcomes import PermanentError, Snooze
 from raftsched.client.types.values import KeyClaim
-from raftsched.common.moved import keep_released_path
 
 if TYPE_CHECKING:
     import grpc
@@ -212,6 +211,3 @@ class Dedup:
         )
         if refused is not None:
             raise PlainFailure(f"{refused}; the key {self.key!r} is completed without it", permanent=True)
-
-
-keep_released_path(__name__)

@@ -6,8 +6,6 @@ import threading
 from collections.abc import Callable
 from functools import partial
 
-from raftsched.common.moved import keep_released_path
-
 
 class Draining:
     """A flag that becomes true when the worker begins to stop, and stays true. Any thread may test it or wait for it.
@@ -57,9 +55,3 @@ class Draining:
             # A handler's own event loop may have closed since the copy was made.
             with contextlib.suppress(RuntimeError):
                 wake()
-
-    # The spelling of releases up to 0.5.0.
-    wait_async = await_
-
-
-keep_released_path(__name__)

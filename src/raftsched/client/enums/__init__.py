@@ -1,7 +1,6 @@
 """The enums of the API, which proto/generate.py writes from the .proto files.
 
-Import each from the module of the same name in `types/`. That module gives the enum its released `__module__`, so that
-every release can read its pickles.
+Import each from the module of the same name in `types/`, which is also its `__module__`.
 """
 
 from enum import StrEnum

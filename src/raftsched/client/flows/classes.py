@@ -5,10 +5,25 @@ import traceback
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+# The modules that journals store under another name. These names are stored data, and must never change.
+_STORED_MODULES = {
+    # A handler process imports the worker's script as `__mp_main__`, and makes `__main__` an alias.
+    "__mp_main__": "__main__",
+    **{
+        f"raftsched.client.{package}.{module}": f"raftsched.client.{module}"
+        for package, modules in {
+            "attempt": "children dedup draining",
+            "types": "access alerts audit backfills broadcasts bulk_actions cluster_values ensured events explanations "
+            "forecasts health journals policies progress queues runs schedules searches values workflow_values",
+        }.items()
+        for module in modules.split()
+    },
+}
+_LOADED_MODULES = {stored: module for module, stored in _STORED_MODULES.items() if stored != "__main__"}
+
 
 def name_of(kind: type) -> str:
-    # A handler process imports the worker's script as `__mp_main__`, and makes `__main__` an alias.
-    return f"{'__main__' if kind.__module__ == '__mp_main__' else kind.__module__}:{kind.__qualname__}"
+    return f"{_STORED_MODULES.get(kind.__module__, kind.__module__)}:{kind.__qualname__}"
 
 
 def loaded_class(name: str, base: type = object) -> type | None:
@@ -28,7 +43,7 @@ def loaded_class(name: str, base: type = object) -> type | None:
 
 def _in_module(name: str) -> Iterable[Any]:
     module, _, path = name.partition(":")
-    found: Any = sys.modules.get(module)
+    found: Any = sys.modules.get(_LOADED_MODULES.get(module, module))
     for part in path.split("."):
         # A module's `__getattr__` may import.
         found = getattr(found, "__dict__", {}).get(part)

@@ -9,7 +9,6 @@ from raftsched.client.enums.access import Role as Role
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.audit import Caller
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import access_pb2
 
 
@@ -71,12 +70,9 @@ def grant_value(grant: access_pb2.Grant) -> Grant:
     return from_message(Grant, grant)
 
 
-def identity_value(answer: access_pb2.WhoAmIResponse) -> Identity:  # released name
-    return from_message(Identity, answer)  # released name
+def identity_value(answer: access_pb2.WhoAmIResponse) -> Identity:
+    return from_message(Identity, answer)
 
 
 def refusal_value(node: int, refusal: access_pb2.Refusal) -> Refusal:
     return from_message(Refusal, refusal, node=node)
-
-
-keep_released_path(__name__)

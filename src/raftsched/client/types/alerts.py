@@ -14,7 +14,6 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import duration_value, enum_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.values import SkipReason
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import alert_pb2, execution_pb2
 
 
@@ -156,6 +155,3 @@ def channel_value(message: alert_pb2.AlertChannel) -> AlertChannel:
 
 def delivery_value(message: alert_pb2.AlertDelivery) -> AlertDelivery:
     return from_message(AlertDelivery, message)
-
-
-keep_released_path(__name__)

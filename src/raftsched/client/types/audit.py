@@ -5,7 +5,6 @@ from datetime import datetime
 from raftsched.client.enums.audit import CallerProof as CallerProof
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import audit_pb2
 
 
@@ -57,6 +56,3 @@ class AuditRecord:
 
 def record_value(record: audit_pb2.AuditRecord) -> AuditRecord:
     return from_message(AuditRecord, record)
-
-
-keep_released_path(__name__)

@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from raftsched.client.enums.backfills import BackfillState as BackfillState
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import backfill_pb2
 
 
@@ -40,6 +39,3 @@ class BackfillPreview:
 
 def backfill_value(backfill: backfill_pb2.Backfill) -> Backfill:
     return from_message(Backfill, backfill)
-
-
-keep_released_path(__name__)

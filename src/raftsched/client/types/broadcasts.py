@@ -1,7 +1,6 @@
 """The values of broadcasts, which are best-effort messages to everyone who polls a topic."""
 
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 
 
 @frozen()
@@ -21,6 +20,3 @@ class ReceivedBroadcasts:
     cursor: str
     # Whether messages after the previous cursor may have been lost: they were evicted, or a node has restarted.
     missed: bool
-
-
-keep_released_path(__name__)

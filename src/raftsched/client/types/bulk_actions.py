@@ -11,7 +11,6 @@ from raftsched.client.enums.bulk_actions import BulkState as BulkState
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.audit import Caller
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import bulk_pb2
 
 
@@ -81,6 +80,3 @@ class BulkAction:
 def bulk_action_value(action: bulk_pb2.BulkAction) -> BulkAction:
     wanted = action.jobs if action.HasField("jobs") else action.executions
     return from_message(BulkAction, action, filter=MessageToDict(wanted, preserving_proto_field_name=True))
-
-
-keep_released_path(__name__)

@@ -10,7 +10,6 @@ from raftsched.client.enums.cluster_values import ProtectionGapKind as Protectio
 from raftsched.client.enums.cluster_values import ProtectionState as ProtectionState
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.access import AccessMode
-from raftsched.common.moved import keep_released_path
 
 
 @frozen(kw_only=True)
@@ -189,6 +188,3 @@ class ClusterStatus:
     waits_for: tuple[int, ...] = ()
     # None if the node runs a release before 0.4.0, or enforces roles and the caller is not an admin of all namespaces.
     protection: Protection | None = None
-
-
-keep_released_path(__name__)

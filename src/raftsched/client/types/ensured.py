@@ -7,7 +7,6 @@ from raftsched.client.enums.ensured import EnsureOutcome as EnsureOutcome
 from raftsched.client.enums.ensured import ResourceKind as ResourceKind
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.values import Job, LimitScope, Node
-from raftsched.common.moved import keep_released_path
 
 
 @frozen()
@@ -67,6 +66,3 @@ class LimitSpec:
     weight: int = 0
     circuit_breaker: bool = False
     ignore_streaks: bool = False
-
-
-keep_released_path(__name__)

@@ -8,7 +8,6 @@ from raftsched.client.messages.fields import enum_value, time_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.alerts import Alert, alert_value, skip_reason_value
 from raftsched.client.types.values import SkipReason
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import event_pb2
 
 
@@ -66,6 +65,3 @@ class EventBatch:
 
     def __repr__(self) -> str:
         return f"<EventBatch of {len(self)} up to index {self.index}>"
-
-
-keep_released_path(__name__)

@@ -5,7 +5,6 @@ from datetime import datetime
 from raftsched.client.enums.explanations import ExplainReason as ExplainReason
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import explain_pb2
 
 
@@ -38,6 +37,3 @@ class Explanation:
 
 def explanation_value(message: explain_pb2.Explanation, also: tuple[Explanation, ...] = ()) -> Explanation:
     return from_message(Explanation, message, also=also)
-
-
-keep_released_path(__name__)

@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from raftsched.client.enums.forecasts import ScheduleMarkKind as ScheduleMarkKind
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.queues import QueueRates
-from raftsched.common.moved import keep_released_path
 
 
 @frozen(kw_only=True)
@@ -105,6 +104,3 @@ class ClockChange:
     note: str
     jobs: int
     affected: tuple[AffectedSchedule, ...]
-
-
-keep_released_path(__name__)

@@ -6,7 +6,6 @@ from raftsched.client.enums.health import HealthProblemKind as HealthProblemKind
 from raftsched.client.enums.health import Verdict as Verdict
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import cluster_pb2
 
 
@@ -85,6 +84,3 @@ class ClusterHealth:
 
 def health_value(health: cluster_pb2.GetHealthResponse) -> ClusterHealth:
     return from_message(ClusterHealth, health)
-
-
-keep_released_path(__name__)

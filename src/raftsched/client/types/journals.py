@@ -9,7 +9,6 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.messages.results import value_or_bytes
 from raftsched.client.types.values import ChildCounts
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import child_pb2
 
 
@@ -73,6 +72,3 @@ def journal_entry_value(entry: child_pb2.JournalEntry) -> JournalEntry:
     return from_message(
         JournalEntry, entry, value=value, error=entry.error.message, error_class=entry.error.error_class
     )
-
-
-keep_released_path(__name__)

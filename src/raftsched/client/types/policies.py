@@ -15,7 +15,6 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 
 IfWaitingChoice = IfWaiting | Literal["replace", "keep"]
 IfRunningChoice = IfRunning | Literal["queue", "skip", "replace"]
@@ -110,5 +109,3 @@ def _read_seconds(policy: object, *fields: str) -> None:
 # 2 and 9 minutes, and then 10 minutes, each shortened at random by up to a quarter. Derive other policies from it with
 # `dataclasses.replace`.
 LONG_RETRY = RetryPolicy(max_attempts=10, initial_backoff=2, multiplier=4, max_backoff=600, jitter=0.25)
-
-keep_released_path(__name__)

@@ -7,7 +7,6 @@ from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # See ProgressReport in worker.proto.
@@ -53,6 +52,3 @@ def progress_value(report: worker_pb2.ProgressReport | execution_pb2.Progress, *
         value = report.value.decode(errors="replace")
     total = int(report.total) if report.total.is_integer() else report.total
     return Progress(value=value, total=total or None, message=report.message, **origin)
-
-
-keep_released_path(__name__)

@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import duration_value, optional_time
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import queue_pb2
 
 
@@ -105,6 +104,3 @@ def queue_value(queue: queue_pb2.QueueStatus) -> Queue:
         paused_by=queue.pause.paused_by,
         pause_note=queue.pause.note,
     )
-
-
-keep_released_path(__name__)

@@ -5,7 +5,6 @@ from datetime import datetime
 from raftsched.client.enums.runs import RunOutcome as RunOutcome
 from raftsched.client.messages.fields import enum_value, optional_time, time_value
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import job_pb2
 
 
@@ -40,6 +39,3 @@ def run_value(run: job_pb2.Run) -> Run:
         skip_reason=run.skip_reason,
         skip_count=run.skip_count,
     )
-
-
-keep_released_path(__name__)

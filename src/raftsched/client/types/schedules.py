@@ -8,7 +8,6 @@ from raftsched.client.enums.schedules import CalendarRule as CalendarRule
 from raftsched.client.enums.schedules import FoldPolicy as FoldPolicy
 from raftsched.client.enums.schedules import GapPolicy as GapPolicy
 from raftsched.client.messages.frozen import frozen
-from raftsched.common.moved import keep_released_path
 
 
 @frozen()
@@ -32,6 +31,3 @@ class Calendar:
     windows: Sequence[tuple[datetime, datetime]] = ()
     _: KW_ONLY
     namespace: str = ""
-
-
-keep_released_path(__name__)

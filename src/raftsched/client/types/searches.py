@@ -8,7 +8,6 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.values import Execution
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import execution_pb2
 
 
@@ -74,6 +73,3 @@ class Failures:
 
 def group_value(group: execution_pb2.FailureGroup) -> FailureGroup:
     return from_message(FailureGroup, group, example=convert.execution_value(group.example))
-
-
-keep_released_path(__name__)

@@ -27,7 +27,6 @@ from raftsched.client.types.policies import RetryPolicy as RetryPolicy
 from raftsched.client.types.progress import Progress
 from raftsched.client.types.runs import Run
 from raftsched.client.types.schedules import CalendarUse, FoldPolicy, GapPolicy
-from raftsched.common.moved import keep_released_path
 
 
 class JobHandle(Protocol):
@@ -570,6 +569,3 @@ class Limit:
     open_handlers: tuple[str, ...] = ()
     # Whether failures never pace the handler, and eject none of its workers.
     ignore_streaks: bool = False
-
-
-keep_released_path(__name__)

@@ -11,7 +11,6 @@ from raftsched.client.messages.fields import duration_value, enum_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.types.policies import DependencyRule
 from raftsched.client.types.values import Execution, SkipReason
-from raftsched.common.moved import keep_released_path
 from raftsched.v1 import workflow_pb2
 
 
@@ -89,6 +88,3 @@ def node_run_value(node: workflow_pb2.NodeRun) -> NodeRun:
 
 def _state(number: int) -> RunState:
     return enum_value(RunState, workflow_pb2.RunState.Name, number, "RUN_STATE_")
-
-
-keep_released_path(__name__)
